@@ -28,7 +28,7 @@ pub fn verdict(outcome: Outcome) -> Verdict {
     let (class, text) = match outcome {
         Outcome::Accepted(_) => return Verdict::Taken,
         Outcome::Rejected(rejected) => match rejected.error {
-            Some(error) => (class(&error.condition), said(&error)),
+            Some(error) => (class(&error.condition), error_text(&error)),
             None => (Class::Transient, "rejected without a reason".to_owned()),
         },
         // RabbitMQ returns this for an unroutable message.
@@ -95,7 +95,7 @@ fn unlinked(error: &LinkStateError) -> Verdict {
     match error {
         LinkStateError::SessionStopped(reason) => Verdict::Disconnected(stopped(reason)),
         LinkStateError::RemoteDetachedWithError(error)
-        | LinkStateError::RemoteClosedWithError(error) => Verdict::Unlinked(said(error)),
+        | LinkStateError::RemoteClosedWithError(error) => Verdict::Unlinked(error_text(error)),
         other => Verdict::Unlinked(other.to_string()),
     }
 }
@@ -106,7 +106,7 @@ pub fn unattached(error: &SenderAttachError) -> Verdict {
         SenderAttachError::SessionStopped(reason) => Verdict::Disconnected(stopped(reason)),
         SenderAttachError::SessionNotMapped => Verdict::Disconnected(error.to_string()),
         SenderAttachError::RemoteClosedWithError(error) => {
-            Verdict::Refused(Class::Outage, said(error))
+            Verdict::Refused(Class::Outage, error_text(error))
         }
         other => Verdict::Refused(Class::Outage, other.to_string()),
     }
@@ -120,7 +120,7 @@ pub fn stopped(reason: &SessionStopReason) -> String {
         | SessionStopReason::ConnectionStopped(
             ConnectionStopReason::ClosedWithError(error)
             | ConnectionStopReason::RemoteClosedWithError(error),
-        ) => said(error),
+        ) => error_text(error),
         SessionStopReason::RemoteEnded
         | SessionStopReason::ConnectionStopped(ConnectionStopReason::RemoteClosed) => {
             "the server closed the connection".to_owned()
@@ -133,7 +133,7 @@ pub fn stopped(reason: &SessionStopReason) -> String {
 }
 
 /// The server's error text.
-pub fn said(error: &Error) -> String {
+pub fn error_text(error: &Error) -> String {
     let name = match &error.condition {
         ErrorCondition::AmqpError(error) => Symbol::from(error),
         ErrorCondition::ConnectionError(error) => Symbol::from(error),

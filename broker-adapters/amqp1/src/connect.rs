@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use uuid::Uuid;
 
-use crate::classify::{said, stopped};
+use crate::classify::{error_text, stopped};
 use crate::options::Options;
 
 /// The total timeout for connecting and authenticating, across all servers.
@@ -29,13 +29,13 @@ const CLOSED_WITHIN: Duration = Duration::from_secs(2);
 const IDLE: u32 = 60_000;
 
 /// A connection that a server has accepted.
-pub struct Line {
+pub struct OpenConnection {
     /// The client's side of it.
     pub amqp: ConnectionHandle<()>,
     socket: std::net::TcpStream,
 }
 
-impl Line {
+impl OpenConnection {
     /// Closes the connection gracefully.
     pub async fn close(mut self) {
         if let Ok(Err(error)) = timeout(CLOSED_WITHIN, self.amqp.close()).await {
@@ -44,7 +44,7 @@ impl Line {
     }
 }
 
-impl Drop for Line {
+impl Drop for OpenConnection {
     /// Otherwise the client would still flush buffered messages whose outcome was already reported.
     fn drop(&mut self) {
         if let Err(error) = self.socket.shutdown(Shutdown::Both) {
@@ -57,7 +57,10 @@ impl Drop for Line {
 ///
 /// # Errors
 /// Each server's error, without secrets.
-pub async fn connect(options: &Options, tls: Option<&Arc<ClientConfig>>) -> Result<Line, String> {
+pub async fn connect(
+    options: &Options,
+    tls: Option<&Arc<ClientConfig>>,
+) -> Result<OpenConnection, String> {
     let servers = u32::try_from(options.servers.len()).unwrap_or(u32::MAX);
     let each = CONNECTED_WITHIN / servers.max(1);
     let mut problems = Vec::new();
@@ -68,7 +71,7 @@ pub async fn connect(options: &Options, tls: Option<&Arc<ClientConfig>>) -> Resu
         };
         let problem = tokio::select! {
             connected = timeout(each, connect_to(server, options, tls)) => match connected {
-                Ok(Ok(line)) => return Ok(line),
+                Ok(Ok(conn)) => return Ok(conn),
                 Ok(Err(problem)) => problem,
                 Err(_) => format!("no response within {each:?}"),
             },
@@ -86,7 +89,7 @@ async fn connect_to(
     (host, port): &(String, u16),
     options: &Options,
     tls: Option<&Arc<ClientConfig>>,
-) -> Result<Line, String> {
+) -> Result<OpenConnection, String> {
     let (stream, socket) = dial(host, *port).await.map_err(|e| e.to_string())?;
     let profile = match &options.login {
         None => SaslProfile::Anonymous,
@@ -112,7 +115,7 @@ async fn connect_to(
         }
     };
     let amqp = opened.map_err(|error| unopened(&error))?;
-    Ok(Line { amqp, socket })
+    Ok(OpenConnection { amqp, socket })
 }
 
 /// Returns a connection, and a second handle for shutting it down.
@@ -129,12 +132,12 @@ async fn dial(host: &str, port: u16) -> std::io::Result<(TcpStream, std::net::Tc
 /// # Errors
 /// If the server does not begin it.
 pub async fn begin(
-    line: &mut ConnectionHandle<()>,
+    conn: &mut ConnectionHandle<()>,
     within: Duration,
 ) -> Result<SessionHandle<()>, String> {
-    let problem = match timeout(within, Session::begin(line)).await {
+    let problem = match timeout(within, Session::begin(conn)).await {
         Ok(Ok(session)) => return Ok(session),
-        Ok(Err(BeginError::RemoteEndedWithError(error))) => said(&error),
+        Ok(Err(BeginError::RemoteEndedWithError(error))) => error_text(&error),
         Ok(Err(BeginError::ConnectionStopped(reason))) => stopped(&reason.into()),
         Ok(Err(error)) => error.to_string(),
         Err(_) => format!("no response within {within:?}"),
@@ -148,7 +151,7 @@ fn unopened(error: &OpenError) -> String {
             code: SaslCode::Auth,
             ..
         } => "authentication failed".to_owned(),
-        OpenError::RemoteClosedWithError(error) => said(error),
+        OpenError::RemoteClosedWithError(error) => error_text(error),
         OpenError::NotImplemented(Some(text)) | OpenError::DecodeError(text) => text.clone(),
         OpenError::Io(error) => error.to_string(),
         other => other.to_string(),

@@ -24,7 +24,7 @@ const NAMESPACE: Uuid = Uuid::from_u128(0x8f0c_6b1e_52d7_5a39_b4c8_1e97_03da_f65
 /// Prefixes of ActiveMQ's internal addresses, where a message is a management command.
 const RESERVED: [&str; 2] = ["activemq.", "$"];
 /// Prefixes of the properties that make ActiveMQ delay, drop or execute a message.
-const ORDERS: [&str; 2] = ["_AMQ_", "AMQ_"];
+const CONTROL_PREFIXES: [&str; 2] = ["_AMQ_", "AMQ_"];
 
 /// Longest session id that Service Bus accepts, in UTF-16 code units.
 const SESSION_ID_MAX: usize = 128;
@@ -32,14 +32,14 @@ const SESSION_ID_MAX: usize = 128;
 const REPLY_TO_BYTES_MAX: usize = 255;
 
 /// An encoded message and its target.
-pub struct Letter {
+pub struct EncodedMessage {
     /// The server's address that it goes to.
     pub address: String,
     /// The message, which can be sent repeatedly.
     pub message: Sendable<Data>,
 }
 
-impl Letter {
+impl EncodedMessage {
     /// Encodes `message` according to `options`.
     ///
     /// # Errors
@@ -63,7 +63,7 @@ impl Letter {
         }
         let headers = envelope.headers.into_iter();
         let headers = headers.map(|(name, value)| {
-            let name = match ORDERS.iter().any(|order| name.starts_with(order)) {
+            let name = match CONTROL_PREFIXES.iter().any(|order| name.starts_with(order)) {
                 true => format!("outbox{name}"),
                 false => name.into_owned(),
             };
@@ -260,8 +260,8 @@ mod tests {
         let options = Options::of_address(&address).expect("valid options");
         let mut message = outbox_broker_kit::testing::pending(1, "orders", None);
         message.redelivery = 1;
-        let letter = Letter::of(&message, &options).expect("a letter");
-        let sent = letter.message.message.map_body(|_| Body::Empty);
+        let outgoing = EncodedMessage::of(&message, &options).expect("a letter");
+        let sent = outgoing.message.message.map_body(|_| Body::Empty);
         assert_eq!(opened(sent, "orders").id, Some(message.id));
     }
 

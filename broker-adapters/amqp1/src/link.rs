@@ -16,12 +16,12 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::classify::{Verdict, unattached, unsent, verdict};
-use crate::connect::{Line, begin};
-use crate::encode::Letter;
+use crate::connect::{OpenConnection, begin};
+use crate::encode::EncodedMessage;
 use crate::options::{Kind, Options};
 
 /// A message that awaits the server's outcome.
-type UnderWay = DeliveryFut<Result<Outcome, SendError>>;
+type InFlight = DeliveryFut<Result<Outcome, SendError>>;
 
 /// An AMQP session. It ends when its last holder drops it.
 type SharedSession = Arc<Mutex<SessionHandle<()>>>;
@@ -33,8 +33,8 @@ pub struct Attached {
 }
 
 /// Attaches links, one at a time.
-pub struct Door {
-    pub line: Mutex<Line>,
+pub struct LinkFactory {
+    pub conn: Mutex<OpenConnection>,
     /// Takes new links until the server rejects one. The client detaches a rejected link late, by a
     /// handle that the next link would reuse. That would end the session, with all its messages.
     session: Mutex<Option<SharedSession>>,
@@ -42,11 +42,11 @@ pub struct Door {
     max_message_size: Option<u64>,
 }
 
-impl Door {
+impl LinkFactory {
     /// Attaches links on a connection according to `options`, at first in `session`.
-    pub fn new(line: Line, session: SessionHandle<()>, options: &Options) -> Self {
+    pub fn new(conn: OpenConnection, session: SessionHandle<()>, options: &Options) -> Self {
         Self {
-            line: Mutex::new(line),
+            conn: Mutex::new(conn),
             session: Mutex::new(Some(Arc::new(Mutex::new(session)))),
             kind: options.kind,
             max_message_size: options.max_message_size,
@@ -73,7 +73,7 @@ impl Door {
             Some(session) => session,
             None => {
                 // The caller has the timeout.
-                let begun = begin(&mut self.line.lock().await.amqp, Duration::MAX).await;
+                let begun = begin(&mut self.conn.lock().await.amqp, Duration::MAX).await;
                 Arc::new(Mutex::new(begun.map_err(Verdict::Disconnected)?))
             }
         };
@@ -98,12 +98,17 @@ struct Slot {
 
 impl Slot {
     /// Attaches the link, unless another attempt has finished since `when`.
-    async fn ask(&mut self, when: Instant, address: &str, door: &Door) -> Result<(), Verdict> {
+    async fn ask(
+        &mut self,
+        when: Instant,
+        address: &str,
+        link_factory: &LinkFactory,
+    ) -> Result<(), Verdict> {
         let known = self.asked.as_ref().is_some_and(|(at, refusal)| {
             *at >= when && (refusal.is_some() || self.sender.is_some())
         });
         if !known {
-            let refusal = match door.attach(address).await {
+            let refusal = match link_factory.attach(address).await {
                 Ok(sender) => {
                     self.sender.get_or_insert(sender);
                     None
@@ -121,15 +126,15 @@ impl Slot {
 
 impl Link {
     /// Sends a message, and waits for its outcome.
-    pub async fn send(&self, letter: &Letter, door: &Door) -> Verdict {
-        match self.try_send(letter, door).await {
-            Verdict::Unlinked(_) => self.try_send(letter, door).await,
+    pub async fn send(&self, outgoing: &EncodedMessage, link_factory: &LinkFactory) -> Verdict {
+        match self.try_send(outgoing, link_factory).await {
+            Verdict::Unlinked(_) => self.try_send(outgoing, link_factory).await,
             // ActiveMQ returns a generic failure for a deleted address. Attaching a link reveals
             // the cause.
             Verdict::Refused(Class::Transient, text) => {
                 let refused = Instant::now();
                 let mut slot = self.0.lock().await;
-                let asked = slot.ask(refused, &letter.address, door).await;
+                let asked = slot.ask(refused, &outgoing.address, link_factory).await;
                 asked
                     .err()
                     .unwrap_or(Verdict::Refused(Class::Transient, text))
@@ -138,9 +143,9 @@ impl Link {
         }
     }
 
-    async fn try_send(&self, letter: &Letter, door: &Door) -> Verdict {
-        match self.hand_over(letter, door).await {
-            Ok(under_way) => match under_way.await {
+    async fn try_send(&self, outgoing: &EncodedMessage, link_factory: &LinkFactory) -> Verdict {
+        match self.hand_over(outgoing, link_factory).await {
+            Ok(in_flight) => match in_flight.await {
                 Ok(outcome) => verdict(outcome),
                 Err(error) => unsent(&error),
             },
@@ -149,18 +154,22 @@ impl Link {
     }
 
     /// Waits until the server has room for another message.
-    async fn hand_over(&self, letter: &Letter, door: &Door) -> Result<UnderWay, Verdict> {
+    async fn hand_over(
+        &self,
+        outgoing: &EncodedMessage,
+        link_factory: &LinkFactory,
+    ) -> Result<InFlight, Verdict> {
         let began = Instant::now();
         let mut slot = self.0.lock().await;
         let mut lost = String::new();
         for _ in 0..2 {
             if slot.sender.is_none() {
-                slot.ask(began, &letter.address, door).await?;
+                slot.ask(began, &outgoing.address, link_factory).await?;
             }
             let Some(Attached { sender, .. }) = &mut slot.sender else {
                 break;
             };
-            let handed_over = sender.send_batchable_ref(&letter.message).await;
+            let handed_over = sender.send_batchable_ref(&outgoing.message).await;
             match handed_over.map_err(|error| unsent(&error)) {
                 // Service Bus ends a link that was idle for ten minutes.
                 Err(Verdict::Unlinked(text)) => {

@@ -13,7 +13,7 @@ use rustls::ClientConfig;
 use tokio::sync::Semaphore;
 
 use crate::classify::Verdict;
-use crate::encode::Letter;
+use crate::encode::EncodedMessage;
 use crate::options::Options;
 use crate::session::{Call, LINKS_MAX, Session};
 
@@ -44,18 +44,18 @@ impl Amqp1Broker {
     }
 
     async fn send(&self, call: &Call<'_>, message: &Pending) -> Result<Outcome, Stopped> {
-        let letter = match Letter::of(message, &self.options) {
-            Ok(letter) => letter,
+        let outgoing = match EncodedMessage::of(message, &self.options) {
+            Ok(outgoing) => outgoing,
             Err(text) => return Ok(failed(Class::Permanent, text)),
         };
-        let (class, text) = match call.send(&letter).await {
+        let (class, text) = match call.send(&outgoing).await {
             Verdict::Taken => return Ok(Outcome::Sent { duplicate: false }),
             Verdict::Refused(class, text) => (class, text),
             Verdict::Unlinked(text) => (Class::Outage, text),
             Verdict::Silent => (Class::Outage, SILENT.to_owned()),
             Verdict::Disconnected(text) => return Err(Stopped::Outage(text)),
         };
-        Ok(failed(class, unaccepted(&letter.address, &text)))
+        Ok(failed(class, unaccepted(&outgoing.address, &text)))
     }
 
     /// Each address in flight needs a link, so a batch with many addresses gets fewer lanes.

@@ -13,8 +13,8 @@ use tokio::time::Instant;
 
 use crate::classify::Verdict;
 use crate::connect::{CONNECTED_WITHIN, begin, connect};
-use crate::encode::Letter;
-use crate::link::{Door, Link};
+use crate::encode::EncodedMessage;
+use crate::link::{Link, LinkFactory};
 use crate::options::Options;
 
 /// Links that are kept open. With a key in their names there may be any number of addresses.
@@ -23,7 +23,7 @@ pub const LINKS_MAX: usize = 200;
 
 /// A connection that a server has accepted.
 pub struct Session {
-    door: Door,
+    link_factory: LinkFactory,
     /// Held during a probe.
     probing: tokio::sync::Mutex<()>,
     links: Mutex<HashMap<String, Arc<Link>>>,
@@ -47,10 +47,10 @@ impl Session {
     /// # Errors
     /// Each server's error, without secrets.
     pub async fn open(options: &Options, tls: Option<&Arc<ClientConfig>>) -> Result<Self, String> {
-        let mut line = connect(options, tls).await?;
-        let session = begin(&mut line.amqp, CONNECTED_WITHIN).await?;
+        let mut conn = connect(options, tls).await?;
+        let session = begin(&mut conn.amqp, CONNECTED_WITHIN).await?;
         Ok(Self {
-            door: Door::new(line, session, options),
+            link_factory: LinkFactory::new(conn, session, options),
             probing: tokio::sync::Mutex::default(),
             links: Mutex::default(),
             opened_at: Instant::now(),
@@ -60,7 +60,7 @@ impl Session {
 
     /// Whether it can be used again. While it is being probed, that is in doubt.
     pub fn is_open(&self) -> bool {
-        let is_closed = (self.door.line.try_lock()).is_ok_and(|line| line.amqp.is_closed());
+        let is_closed = (self.link_factory.conn.try_lock()).is_ok_and(|conn| conn.amqp.is_closed());
         !is_closed && self.probing.try_lock().is_ok()
     }
 
@@ -74,12 +74,12 @@ impl Session {
     /// # Errors
     /// Why there is none.
     pub async fn try_address(&self, address: &str) -> Result<(), Verdict> {
-        self.door.attach(address).await.map(drop)
+        self.link_factory.attach(address).await.map(drop)
     }
 
     /// Closes the connection gracefully.
     pub async fn close(self) {
-        self.door.line.into_inner().close().await;
+        self.link_factory.conn.into_inner().close().await;
     }
 
     /// Begins a batch.
@@ -98,8 +98,8 @@ impl Session {
     async fn probe(&self) -> Result<(), String> {
         // The caller has the timeout.
         let _probing = self.probing.lock().await;
-        let mut line = self.door.line.lock().await;
-        begin(&mut line.amqp, Duration::MAX).await.map(drop)
+        let mut conn = self.link_factory.conn.lock().await;
+        begin(&mut conn.amqp, Duration::MAX).await.map(drop)
     }
 
     fn link(&self, address: &str) -> Arc<Link> {
@@ -119,15 +119,15 @@ impl Session {
 
 impl Call<'_> {
     /// Sends a message, and waits for the server's verdict.
-    pub async fn send(&self, letter: &Letter) -> Verdict {
-        let bytes = letter.message.message.body.0.len();
+    pub async fn send(&self, outgoing: &EncodedMessage) -> Verdict {
+        let bytes = outgoing.message.message.body.0.len();
         self.silence.sending(bytes);
         self.connection.sending(bytes);
-        let link = self.session.link(&letter.address);
+        let link = self.session.link(&outgoing.address);
         let mut given_up = self.given_up.subscribe();
         let verdict = tokio::select! {
             biased;
-            verdict = link.send(letter, &self.session.door) => verdict,
+            verdict = link.send(outgoing, &self.session.link_factory) => verdict,
             // The sender lives as long as we do.
             _ = given_up.changed() => return given_up.borrow().clone().unwrap_or(Verdict::Silent),
         };

@@ -20,8 +20,8 @@ use tokio::sync::Mutex;
 use tokio::time::timeout;
 use uuid::Uuid;
 
-use crate::classify::said;
-use crate::connect::{CONNECTED_WITHIN, Line, begin, connect};
+use crate::classify::error_text;
+use crate::connect::{CONNECTED_WITHIN, OpenConnection, begin, connect};
 use crate::encode::opened;
 use crate::options::{Kind, Options};
 
@@ -41,7 +41,7 @@ struct Reading {
     disposer: Arc<ReceiverDisposer>,
     /// The link ends with it.
     _session: SessionHandle<()>,
-    line: Line,
+    conn: OpenConnection,
 }
 
 /// Identifies a delivery when it is accepted.
@@ -63,9 +63,9 @@ impl Amqp1Queue {
     }
 
     async fn open(&self) -> Result<Reading, SourceError> {
-        let line = connect(&self.options, self.tls.as_ref()).await;
-        let mut line = line.map_err(SourceError::Outage)?;
-        let session = begin(&mut line.amqp, CONNECTED_WITHIN).await;
+        let conn = connect(&self.options, self.tls.as_ref()).await;
+        let mut conn = conn.map_err(SourceError::Outage)?;
+        let session = begin(&mut conn.amqp, CONNECTED_WITHIN).await;
         let mut session = session.map_err(SourceError::Outage)?;
         // A subscription has a queue too. For a topic, the server would create a temporary one.
         let kind = Symbol::from(Kind::Queue.capability());
@@ -82,14 +82,16 @@ impl Amqp1Queue {
             .attach(&mut session)
             .await
             .map_err(|error| match error {
-                ReceiverAttachError::RemoteClosedWithError(error) => self.outage(&said(&error)),
+                ReceiverAttachError::RemoteClosedWithError(error) => {
+                    self.outage(&error_text(&error))
+                }
                 other => self.outage(&other.to_string()),
             })?;
         Ok(Reading {
             disposer: Arc::new(receiver.disposer()),
             receiver,
             _session: session,
-            line,
+            conn,
         })
     }
 
@@ -181,7 +183,7 @@ impl Queue for Amqp1Queue {
                      redelivered"
                 );
             }
-            reading.line.close().await;
+            reading.conn.close().await;
         }
     }
 }

@@ -10,19 +10,19 @@ use outbox_core::Class;
 /// A failed request or message.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Refusal {
-    pub blame: Blame,
+    pub scope: Scope,
     pub text: String,
 }
 
 /// The scope of a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Blame {
+pub enum Scope {
     /// One message.
     Message(Class),
     /// Every message for this queue or topic.
     Place,
     /// All messages: the service is unreachable, or rejects the login.
-    Everybody,
+    AllMessages,
 }
 
 impl Refusal {
@@ -43,7 +43,7 @@ impl Refusal {
             cause = source;
         }
         Self {
-            blame: Blame::Everybody,
+            scope: Scope::AllMessages,
             text: format!("no response from AWS: {cause}"),
         }
     }
@@ -51,26 +51,26 @@ impl Refusal {
     /// There was no response within `timeout`.
     pub fn timed_out(timeout: Duration) -> Self {
         Self {
-            blame: Blame::Everybody,
+            scope: Scope::AllMessages,
             text: format!("no response from AWS within {timeout:.0?}"),
         }
     }
 
     /// With the name of the queue or topic, which Amazon leaves out.
     pub fn at(self, name: &str) -> Self {
-        match self.blame {
-            Blame::Place => Self {
+        match self.scope {
+            Scope::Place => Self {
                 text: format!("{name:?}: {}", self.text),
                 ..self
             },
-            Blame::Message(_) | Blame::Everybody => self,
+            Scope::Message(_) | Scope::AllMessages => self,
         }
     }
 
     /// The client could not build the request.
     pub fn unbuilt(error: &BuildError) -> Self {
         Self {
-            blame: Blame::Message(Class::Permanent),
+            scope: Scope::Message(Class::Permanent),
             text: error.to_string(),
         }
     }
@@ -79,7 +79,7 @@ impl Refusal {
     pub fn by_code(code: &str, message: &str) -> Self {
         let colon = if message.is_empty() { "" } else { ": " };
         Self {
-            blame: blame(code, message),
+            scope: scope(code, message),
             text: format!("AWS returned {code}{colon}{message}"),
         }
     }
@@ -87,10 +87,10 @@ impl Refusal {
 
 /// Codes have several spellings: those of older protocols begin with `AWS.SimpleQueueService.`,
 /// some end with `Exception`.
-fn blame(code: &str, message: &str) -> Blame {
+fn scope(code: &str, message: &str) -> Scope {
     let name = code.rsplit('.').next().unwrap_or(code);
     match name.strip_suffix("Exception").unwrap_or(name) {
-        "InvalidMessageContents" | "BatchRequestTooLong" => Blame::Message(Class::Permanent),
+        "InvalidMessageContents" | "BatchRequestTooLong" => Scope::Message(Class::Permanent),
         "InvalidAttributeValue"
         | "InvalidParameterValue"
         | "InvalidParameter"
@@ -107,8 +107,8 @@ fn blame(code: &str, message: &str) -> Blame {
         | "RequestThrottled"
         | "Throttling"
         | "Throttled"
-        | "OverLimit" => Blame::Place,
-        _ if code.to_ascii_lowercase().starts_with("kms") => Blame::Place,
+        | "OverLimit" => Scope::Place,
+        _ if code.to_ascii_lowercase().starts_with("kms") => Scope::Place,
         // Authentication failed, or the service has an internal error.
         "InvalidClientTokenId"
         | "UnrecognizedClient"
@@ -122,23 +122,23 @@ fn blame(code: &str, message: &str) -> Blame {
         | "OptInRequired"
         | "InternalError"
         | "InternalFailure"
-        | "ServiceUnavailable" => Blame::Everybody,
-        _ => Blame::Message(Class::Transient),
+        | "ServiceUnavailable" => Scope::AllMessages,
+        _ => Scope::Message(Class::Transient),
     }
 }
 
 /// These codes also cover the address and the queue's settings, so only the text can show that the
 /// message is at fault.
-fn parameter(message: &str) -> Blame {
+fn parameter(message: &str) -> Scope {
     let message = message.to_ascii_lowercase();
     let mentions = |words: &[&str]| words.iter().any(|word| message.contains(word));
     if mentions(&["topicarn"]) {
         // Names are validated before they are sent, so the partition, region or account is wrong.
-        Blame::Everybody
+        Scope::AllMessages
     } else if mentions(&["must be shorter than", "too long", "toolong"]) {
-        Blame::Message(Class::Permanent)
+        Scope::Message(Class::Permanent)
     } else {
-        Blame::Message(Class::Transient)
+        Scope::Message(Class::Transient)
     }
 }
 
@@ -149,19 +149,19 @@ mod tests {
     #[test]
     fn a_code_means_the_same_in_every_spelling() {
         for (code, expected) in [
-            ("AWS.SimpleQueueService.NonExistentQueue", Blame::Place),
-            ("QueueDoesNotExist", Blame::Place),
-            ("AccessDeniedException", Blame::Place),
-            ("KMS.DisabledException", Blame::Place),
-            ("KmsThrottled", Blame::Place),
+            ("AWS.SimpleQueueService.NonExistentQueue", Scope::Place),
+            ("QueueDoesNotExist", Scope::Place),
+            ("AccessDeniedException", Scope::Place),
+            ("KMS.DisabledException", Scope::Place),
+            ("KmsThrottled", Scope::Place),
             (
                 "AWS.SimpleQueueService.BatchRequestTooLong",
-                Blame::Message(Class::Permanent),
+                Scope::Message(Class::Permanent),
             ),
-            ("ExpiredTokenException", Blame::Everybody),
-            ("SomethingNew", Blame::Message(Class::Transient)),
+            ("ExpiredTokenException", Scope::AllMessages),
+            ("SomethingNew", Scope::Message(Class::Transient)),
         ] {
-            assert_eq!(blame(code, ""), expected, "{code}");
+            assert_eq!(scope(code, ""), expected, "{code}");
         }
     }
 
@@ -171,19 +171,19 @@ mod tests {
         for (text, expected) in [
             (
                 "Invalid parameter: Message too long",
-                Blame::Message(permanent),
+                Scope::Message(permanent),
             ),
             (
                 "Message must be shorter than 262144 bytes.",
-                Blame::Message(permanent),
+                Scope::Message(permanent),
             ),
-            ("Invalid parameter: TopicArn", Blame::Everybody),
+            ("Invalid parameter: TopicArn", Scope::AllMessages),
             (
                 "The request include parameter that is not valid",
-                Blame::Message(unknown),
+                Scope::Message(unknown),
             ),
         ] {
-            assert_eq!(blame("InvalidParameter", text), expected, "{text}");
+            assert_eq!(scope("InvalidParameter", text), expected, "{text}");
         }
     }
 }

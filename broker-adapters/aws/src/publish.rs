@@ -10,7 +10,7 @@ use outbox_core::{
     Targets,
 };
 
-use crate::classify::{Blame, Refusal};
+use crate::classify::{Refusal, Scope};
 use crate::entry::Entry;
 use crate::options::{Options, is_fifo};
 use crate::service::{ANSWERED_WITHIN, Results, Service, service};
@@ -60,7 +60,7 @@ impl Broker for Amazon {
         let name = name.map_err(CheckError::Unfit)?;
         let found = within(0, self.service.find(&name)).await;
         match found.map_err(|refusal| refusal.at(&name)) {
-            Err(refusal) if refusal.blame == Blame::Everybody || self.options.is_one => {
+            Err(refusal) if refusal.scope == Scope::AllMessages || self.options.is_one => {
                 Err(CheckError::Unavailable(refusal.text))
             }
             _ => Ok(()),
@@ -102,8 +102,8 @@ impl Amazon {
         let name = match self.options.name_of(messages[0]) {
             Ok(name) => name,
             Err(text) => {
-                let blame = Blame::Message(Class::Permanent);
-                return self.answer(vec![Err(Refusal { blame, text }); messages.len()]);
+                let scope = Scope::Message(Class::Permanent);
+                return self.answer(vec![Err(Refusal { scope, text }); messages.len()]);
             }
         };
         let entry = |message: &&Pending| Entry::of(message, self.options.format, is_fifo(&name));
@@ -124,7 +124,7 @@ impl Amazon {
             Ok(results) => return results,
             Err(refusal) => refusal.at(name),
         };
-        if !matches!(refusal.blame, Blame::Message(_)) || entries.len() == 1 {
+        if !matches!(refusal.scope, Scope::Message(_)) || entries.len() == 1 {
             return vec![Err(refusal); entries.len()];
         }
         let mut results = Vec::new();
@@ -138,13 +138,13 @@ impl Amazon {
     fn answer(&self, results: Results) -> Answer {
         let mut stopped = None;
         let outcomes = results.into_iter().map(|result| {
-            let Err(Refusal { blame, text }) = result else {
+            let Err(Refusal { scope, text }) = result else {
                 return Outcome::Sent { duplicate: false };
             };
-            let class = match blame {
-                Blame::Message(class) => class,
-                Blame::Place if !self.options.is_one => Class::Outage,
-                Blame::Place | Blame::Everybody => {
+            let class = match scope {
+                Scope::Message(class) => class,
+                Scope::Place if !self.options.is_one => Class::Outage,
+                Scope::Place | Scope::AllMessages => {
                     stopped = Some(Stopped::Outage(text));
                     return Outcome::Untried;
                 }

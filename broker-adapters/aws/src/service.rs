@@ -19,7 +19,7 @@ use outbox_broker_kit::ConnectError;
 use outbox_core::Class;
 use outbox_credentials::{Pem, Unusable, trust_store};
 
-use crate::classify::{Blame, Refusal};
+use crate::classify::{Refusal, Scope};
 use crate::entry::Entry;
 use crate::options::{Kind, Options};
 use crate::queues::Queues;
@@ -135,7 +135,7 @@ pub fn results<'a>(
     refused: impl Iterator<Item = (&'a str, &'a str, Option<&'a str>)>,
 ) -> Results {
     let unanswered = Refusal {
-        blame: Blame::Message(Class::Transient),
+        scope: Scope::Message(Class::Transient),
         text: "the AWS response has no result for this message".to_owned(),
     };
     let sent = sent.map(|id| (id, Ok(())));

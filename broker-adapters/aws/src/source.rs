@@ -29,7 +29,7 @@ use crate::queues::Queues;
 const BATCH: usize = 10;
 /// The visibility timeout.
 const HIDDEN_SECONDS: i32 = 30;
-const SAID_EVERY: Duration = Duration::from_secs(10);
+const EXTEND_INTERVAL: Duration = Duration::from_secs(10);
 /// Longest wait for new messages, by Amazon's own limit: each request costs.
 const WAIT_SECONDS: i32 = 20;
 /// The timeout of a long poll.
@@ -131,7 +131,7 @@ impl Held {
 
     async fn keep(&self) {
         loop {
-            tokio::time::sleep(SAID_EVERY).await;
+            tokio::time::sleep(EXTEND_INTERVAL).await;
             if let Err(error) = self.hide(HIDDEN_SECONDS).await {
                 tracing::warn!(
                     queue = self.name, %error,

@@ -21,10 +21,10 @@ const FULL_CALLS: usize = 64;
 /// The concurrency that a call keeps however many others there are.
 const CONCURRENCY_MIN: usize = 2;
 
-static PROCESS: Crowd = Crowd::new();
+static PROCESS: Budget = Budget::new();
 
 /// The calls of all destinations.
-struct Crowd {
+struct Budget {
     members: AtomicU64,
     /// The messages of the calls in progress, by pool.
     calls: Mutex<BTreeMap<u64, usize>>,
@@ -39,7 +39,7 @@ struct Recent {
     until: Instant,
 }
 
-impl Crowd {
+impl Budget {
     const fn new() -> Self {
         Self {
             members: AtomicU64::new(0),
@@ -50,7 +50,7 @@ impl Crowd {
 
     fn join(&'static self) -> Member {
         let id = self.members.fetch_add(1, Ordering::Relaxed);
-        Member { crowd: self, id }
+        Member { budget: self, id }
     }
 
     /// Records a call of `pool`. Returns how many full calls all recent ones add up to.
@@ -68,7 +68,7 @@ impl Crowd {
 
 /// One destination.
 pub struct Member {
-    crowd: &'static Crowd,
+    budget: &'static Budget,
     id: u64,
 }
 
@@ -82,22 +82,22 @@ impl Member {
     pub fn begin(&self, pool: &str, messages: usize, wanted: usize) -> Call {
         let mut hasher = DefaultHasher::new();
         (self.id, pool).hash(&mut hasher);
-        let (crowd, pool) = (self.crowd, hasher.finish());
+        let (budget, pool) = (self.budget, hasher.finish());
         let (pooled, calls) = {
-            let mut calls = crowd.calls.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut calls = budget.calls.lock().unwrap_or_else(PoisonError::into_inner);
             let pooled = calls.entry(pool).or_default();
             *pooled += messages;
             (*pooled, calls.len())
         };
         let recent = match pooled.min(wanted) {
             ..=CONCURRENCY_MIN => 0,
-            requests => crowd.record(pool, requests as f64 / wanted as f64),
+            requests => budget.record(pool, requests as f64 / wanted as f64),
         };
         let concurrency = (wanted * FULL_CALLS / calls.max(recent))
             .max(CONCURRENCY_MIN)
             .min(wanted);
         Call {
-            crowd,
+            budget,
             pool,
             messages,
             concurrency,
@@ -107,7 +107,7 @@ impl Member {
 
 /// A call in progress, until it is dropped.
 pub struct Call {
-    crowd: &'static Crowd,
+    budget: &'static Budget,
     pool: u64,
     messages: usize,
     /// Its pool's part of the wanted concurrency.
@@ -117,7 +117,7 @@ pub struct Call {
 impl Drop for Call {
     fn drop(&mut self) {
         let mut calls = self
-            .crowd
+            .budget
             .calls
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
@@ -134,19 +134,19 @@ mod tests {
 
     #[test]
     fn concurrency_shrinks_only_among_many_calls_and_never_grows() {
-        static CROWD: Crowd = Crowd::new();
+        static BUDGET: Budget = Budget::new();
         let calls: Vec<Call> = (0..1_000)
-            .map(|_| CROWD.join().begin("server", 1, 16))
+            .map(|_| BUDGET.join().begin("server", 1, 16))
             .collect();
         let shares = [1, 64, 128, 1_000].map(|n| calls[n - 1].concurrency);
         assert_eq!(shares, [16, 16, 8, 2]);
-        assert_eq!(CROWD.join().begin("server", 100, 1).concurrency, 1);
+        assert_eq!(BUDGET.join().begin("server", 100, 1).concurrency, 1);
     }
 
     #[test]
     fn calls_of_one_pool_count_as_one() {
-        static CROWD: Crowd = Crowd::new();
-        let member = CROWD.join();
+        static BUDGET: Budget = Budget::new();
+        let member = BUDGET.join();
         let last_share = |pool: fn(usize) -> String| {
             let calls: Vec<Call> = (0..1_000).map(|n| member.begin(&pool(n), 1, 16)).collect();
             calls[999].concurrency
@@ -157,8 +157,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn ended_calls_count_while_their_connections_are_open() {
-        static CROWD: Crowd = Crowd::new();
-        let call = |messages| CROWD.join().begin("server", messages, 16).concurrency;
+        static BUDGET: Budget = Budget::new();
+        let call = |messages| BUDGET.join().begin("server", messages, 16).concurrency;
         let shares: Vec<usize> = (0..1_000).map(|_| call(100)).collect();
         assert_eq!([1, 64, 128, 1_000].map(|n| shares[n - 1]), [16, 16, 8, 2]);
         tokio::time::advance(IDLE_MAX).await;
@@ -167,11 +167,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_busy_destination_keeps_its_concurrency_beside_light_traffic() {
-        static CROWD: Crowd = Crowd::new();
+        static BUDGET: Budget = Budget::new();
         for messages in [[2; 1_000].as_slice(), &[4; 200]].concat() {
-            CROWD.join().begin("server", messages, 16);
+            BUDGET.join().begin("server", messages, 16);
         }
-        let busy = CROWD.join();
+        let busy = BUDGET.join();
         assert!((0..1_000).all(|_| busy.begin("server", 100, 16).concurrency == 16));
     }
 }

@@ -9,7 +9,7 @@ use reqwest::header::{HeaderMap, RETRY_AFTER};
 use reqwest::{Response, StatusCode};
 
 /// The longest `Retry-After` that is honoured, so that a repaired receiver does not wait for days.
-const PATIENCE_MAX: Duration = Duration::from_secs(3_600);
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(3_600);
 
 /// A request that was not answered with 2xx.
 #[derive(Clone, Debug, PartialEq)]
@@ -60,7 +60,7 @@ pub fn refused(answer: &Response, words: &str) -> Refusal {
     Refusal {
         cause: cause(status, answer.headers()),
         text: format!("the receiver returned HTTP {status}{colon}{words}"),
-        retry_after: patience(status, answer.headers()),
+        retry_after: retry_delay(status, answer.headers()),
     }
 }
 
@@ -79,7 +79,7 @@ fn cause(status: StatusCode, headers: &HeaderMap) -> Cause {
 }
 
 /// `Retry-After`: seconds, or a date.
-fn patience(status: StatusCode, headers: &HeaderMap) -> Option<Duration> {
+fn retry_delay(status: StatusCode, headers: &HeaderMap) -> Option<Duration> {
     if !matches!(status.as_u16(), 429 | 503) {
         return None;
     }
@@ -91,7 +91,7 @@ fn patience(status: StatusCode, headers: &HeaderMap) -> Option<Duration> {
             (until - Utc::now()).to_std().unwrap_or_default()
         }
     };
-    Some(patience.min(PATIENCE_MAX))
+    Some(patience.min(RETRY_AFTER_MAX))
 }
 
 /// Classifies a request without a response. The text omits the URL.
@@ -119,22 +119,22 @@ pub fn unanswered(error: &reqwest::Error, timeout: Duration) -> Refusal {
 mod tests {
     use super::*;
 
-    fn patience_with(status: u16, retry_after: &str) -> Option<Duration> {
+    fn retry_delay_with(status: u16, retry_after: &str) -> Option<Duration> {
         let value = retry_after.parse().expect("a value");
         let headers = [(RETRY_AFTER, value)].into_iter().collect();
-        patience(status.try_into().expect("a status"), &headers)
+        retry_delay(status.try_into().expect("a status"), &headers)
     }
 
     #[test]
     fn a_receiver_that_asks_for_patience_gets_it_within_reason() {
         let seconds = Duration::from_secs;
-        assert_eq!(patience_with(429, "7"), Some(seconds(7)));
-        assert_eq!(patience_with(503, "999999999"), Some(PATIENCE_MAX));
-        assert_eq!(patience_with(503, "soon"), None);
-        assert_eq!(patience_with(500, "7"), None);
-        let passed = patience_with(503, "Wed, 21 Oct 2015 07:28:00 GMT");
+        assert_eq!(retry_delay_with(429, "7"), Some(seconds(7)));
+        assert_eq!(retry_delay_with(503, "999999999"), Some(RETRY_AFTER_MAX));
+        assert_eq!(retry_delay_with(503, "soon"), None);
+        assert_eq!(retry_delay_with(500, "7"), None);
+        let passed = retry_delay_with(503, "Wed, 21 Oct 2015 07:28:00 GMT");
         assert_eq!(passed, Some(Duration::ZERO));
         let ahead = (Utc::now() + seconds(100)).to_rfc2822();
-        assert!(patience_with(429, &ahead) > Some(seconds(90)));
+        assert!(retry_delay_with(429, &ahead) > Some(seconds(90)));
     }
 }

@@ -27,7 +27,7 @@ const PERMITS: usize = 1 << 20;
 /// The slots of one destination. Only URLs and servers with a call in progress have any.
 pub struct Slots {
     concurrency: usize,
-    crowd: Member,
+    budget: Member,
     urls: Mutex<InUse<UrlSlots>>,
     servers: Mutex<InUse<Limit>>,
     slow_urls: Mutex<HashSet<Url>>,
@@ -43,7 +43,7 @@ impl Slots {
     pub fn new(concurrency: usize) -> Self {
         Self {
             concurrency,
-            crowd: Member::join(),
+            budget: Member::join(),
             urls: Mutex::default(),
             servers: Mutex::default(),
             slow_urls: Mutex::default(),
@@ -60,7 +60,7 @@ impl Slots {
             slots: self,
             url,
             is_retry: attempt == Attempt::Retry,
-            call: self.crowd.begin(pool, messages, self.concurrency),
+            call: self.budget.begin(pool, messages, self.concurrency),
             own: lock(&self.urls).get(url.as_str(), || UrlSlots {
                 all: Limit::new(),
                 retries: Limit::new(),

@@ -290,7 +290,7 @@ async fn a_server_that_is_away_holds_up_its_own_messages_only() {
 }
 
 #[tokio::test]
-async fn nothing_private_is_connected_to_unless_somebody_says_so() {
+async fn private_addresses_are_rejected_unless_allowed() {
     let receiver = Receiver::start(|_: &str, _: &[u8]| StatusCode::OK).await;
     let port = receiver.port;
     for literal in [

@@ -7,7 +7,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use chrono::{DateTime, TimeDelta, Utc};
 use outbox_core::{Absence, Pending, Record};
 
-use crate::shelf::{CLOCKS_APART, is_enqueued_since};
+use crate::shelf::{CLOCK_SKEW, is_enqueued_since};
 
 /// How many offsets before the result of a seek are read, to see whether it can be trusted.
 const PROBED_OFFSETS: i64 = 16;
@@ -184,7 +184,7 @@ impl Holdings {
         let Some(partition) = self.partitions.get(&number) else {
             return Absence::Undecided;
         };
-        let is_before_hole = (partition.after_hole).is_some_and(|at| created <= at + CLOCKS_APART);
+        let is_before_hole = (partition.after_hole).is_some_and(|at| created <= at + CLOCK_SKEW);
         let has_older = partition.has_skipped || partition.oldest.is_some_and(|at| at < created);
         let trimmed = match self.trimmed(partition, created) {
             // The topic may have had fewer partitions then.
@@ -227,7 +227,7 @@ impl Holdings {
     /// Returns what the beginning of a partition says about a message of this time.
     fn trimmed(&self, partition: &Partition, created: DateTime<Utc>) -> Absence {
         let oldest = partition.oldest;
-        if partition.removed == 0 || oldest.is_some_and(|at| created > at + CLOCKS_APART) {
+        if partition.removed == 0 || oldest.is_some_and(|at| created > at + CLOCK_SKEW) {
             return Absence::Missing;
         }
         let is_automatic = self.retention.is_none_or(|retention| retention.limits_size);

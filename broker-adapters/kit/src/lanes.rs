@@ -78,22 +78,22 @@ where
         outcomes: vec![Outcome::Untried; batch.messages.len()],
         stopped: None,
     };
-    let mut under_way = FuturesUnordered::new();
+    let mut requests = FuturesUnordered::new();
     loop {
         // Three times what was acknowledged, and at most two seconds' worth at that rate.
         let earned = acknowledged as f64 * (2.0 / began.elapsed().as_secs_f64()).min(3.0);
         let window = window.max(earned as usize);
-        while under_way.len() < width.max(1)
+        while requests.len() < width.max(1)
             && answer.stopped.is_none()
             && began.elapsed() < batch.patience
             && let Some(group) = keys.next(most, &sizes, window, in_flight)
         {
             in_flight += group.iter().map(|n| sizes[*n]).sum::<usize>();
             let sending = send(group.iter().map(|n| &batch.messages[*n]).collect());
-            under_way.push(async move { (group, sending.await) });
+            requests.push(async move { (group, sending.await) });
         }
         // Once tokio's task budget is used up, every ready request would be polled in vain.
-        let Some((group, part)) = unconstrained(under_way.next()).await else {
+        let Some((group, part)) = unconstrained(requests.next()).await else {
             return answer;
         };
         consume_budget().await;
@@ -197,14 +197,14 @@ mod tests {
         // 40 of one key among 400 others, ten at a time: 44 rounds, where waves would take 80.
         let hot = (0..440).map(|n| (n % 11 == 0).then_some("hot"));
         let batch = batch(&hot.collect::<Vec<_>>());
-        let (under_way, most) = (Cell::new(0), Cell::new(0));
+        let (requests, most) = (Cell::new(0), Cell::new(0));
         let order = RefCell::new(Vec::new());
         let began = Instant::now();
         let answer = lanes(&batch, 10, async |message| {
-            under_way.set(under_way.get() + 1);
-            most.set(most.get().max(under_way.get()));
+            requests.set(requests.get() + 1);
+            most.set(most.get().max(requests.get()));
             tokio::time::sleep(10 * MS).await;
-            under_way.set(under_way.get() - 1);
+            requests.set(requests.get() - 1);
             if message.key.is_some() {
                 order.borrow_mut().push(message.seq);
             }
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_was_sent_is_told_when_the_time_is_up_or_the_broker_goes_away() {
+    async fn sent_messages_are_reported_after_a_timeout_or_an_outage() {
         let batch = batch(&[None; 100]);
         let slow = async |_: &Pending| {
             tokio::time::sleep(100 * MS).await;

@@ -17,7 +17,7 @@ use crate::{ConnectError, Naming};
 
 /// The allowed clock skew between store and broker. A removed message may have been enqueued this
 /// much later than the broker's timestamp.
-pub(crate) const CLOCKS_APART: TimeDelta = TimeDelta::seconds(10);
+pub(crate) const CLOCK_SKEW: TimeDelta = TimeDelta::seconds(10);
 
 /// A seek aims this long before the window, because it goes by another clock than the store's.
 const SEEK_MARGIN: TimeDelta = TimeDelta::minutes(10);
@@ -29,7 +29,7 @@ pub fn seek_time(since: DateTime<Utc>) -> DateTime<Utc> {
 
 /// Returns the latest that `time` can be on another machine's clock.
 pub fn with_clock_skew(time: DateTime<Utc>) -> DateTime<Utc> {
-    time + CLOCKS_APART
+    time + CLOCK_SKEW
 }
 
 /// Returns whether the time or the id of `record` says that it was enqueued at or after `since`. If
@@ -193,7 +193,7 @@ impl<S: Shelf> Source for ShelfSource<S> {
         };
         let page = first.get_mut().next(max_bytes).await?;
         if let Some(since) = page.whole_since {
-            let since = since + CLOCKS_APART;
+            let since = since + CLOCK_SKEW;
             let mut whole = self.whole();
             let known = whole.entry(first.key().clone()).or_insert(since);
             *known = since.max(*known);

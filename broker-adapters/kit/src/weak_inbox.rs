@@ -24,7 +24,7 @@ const KEPT_FOR: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 /// The default lifetime of a claim: the time that a broker takes to detect a killed consumer.
 const CLAIMED_FOR: Duration = Duration::from_secs(10);
 /// The poll interval for another process's claim.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a mark is retried while the server is unavailable. It is below the consumer's timeout
 /// for its inbox. A message that is still unmarked is applied again.
 const MARKED_WITHIN: Duration = Duration::from_secs(60);
@@ -227,7 +227,7 @@ impl<M: Marks> Inbox for WeakInbox<M> {
                 (None, true) => return Ok(accepted),
                 (None, false) => open = others,
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 

@@ -41,7 +41,7 @@ pub enum Verdict {
     /// It accepted the message.
     Taken,
     /// It dropped the message, because the topic has no subscriber.
-    Unheard,
+    NoSubscriber,
     /// It rejected the message, with the failure's class and reason.
     Refused(Class, &'static str),
 }
@@ -51,7 +51,7 @@ pub fn acknowledged(reason: PubAckReason) -> Verdict {
     use Class::{Outage, Permanent, Transient};
     match reason {
         PubAckReason::Success => Verdict::Taken,
-        PubAckReason::NoMatchingSubscribers => Verdict::Unheard,
+        PubAckReason::NoMatchingSubscribers => Verdict::NoSubscriber,
         PubAckReason::NotAuthorized => Verdict::Refused(Outage, "not authorized"),
         PubAckReason::QuotaExceeded => Verdict::Refused(Outage, "quota exceeded"),
         PubAckReason::TopicNameInvalid => Verdict::Refused(Permanent, "topic name invalid"),

@@ -17,7 +17,7 @@ const IDENTIFIER_BYTES: usize = 2;
 
 /// An encoded message and its target.
 #[derive(Debug)]
-pub struct Letter {
+pub struct EncodedMessage {
     /// Its MQTT topic.
     pub topic: String,
     /// How it is published, with its properties.
@@ -28,7 +28,7 @@ pub struct Letter {
     pub bytes: usize,
 }
 
-impl Letter {
+impl EncodedMessage {
     /// Encodes `message` according to `options`, for a server that takes packets of `packet_max`
     /// bytes.
     ///

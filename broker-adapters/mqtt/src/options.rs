@@ -26,7 +26,7 @@ pub struct Options {
     /// Whether the server keeps each topic's last message.
     pub retain: bool,
     /// Whether a message that nobody subscribes to is held.
-    pub holds_unheard: bool,
+    pub holds_unrouted: bool,
     /// Seconds between pings on an idle connection.
     pub keep_alive: u16,
     /// The message format.
@@ -80,7 +80,7 @@ impl Options {
             qos,
             retain,
             // The server keeps a retained message itself.
-            holds_unheard: holds && !retain,
+            holds_unrouted: holds && !retain,
             keep_alive: keep_alive.unwrap_or(KEEP_ALIVE),
             format: MessageFormat::of_address(address)?,
         })
@@ -128,7 +128,7 @@ mod tests {
             [("::1".to_owned(), 1883), ("b".to_owned(), 7)]
         );
         assert_eq!(options.qos, QoS::AtLeastOnce);
-        assert!(options.holds_unheard && !options.retain);
+        assert!(options.holds_unrouted && !options.retain);
     }
 
     #[test]

@@ -12,7 +12,7 @@ use rustls::ClientConfig;
 use tokio::sync::Mutex;
 
 use crate::classify::Verdict;
-use crate::encode::Letter;
+use crate::encode::EncodedMessage;
 use crate::options::Options;
 use crate::session::{Problem, Session};
 
@@ -34,21 +34,21 @@ impl MqttBroker {
     }
 
     async fn send(&self, session: &Session, message: &Pending) -> Result<Outcome, Stopped> {
-        let letter = match Letter::of(message, &self.options, session.packet_max) {
-            Ok(letter) => letter,
+        let outgoing = match EncodedMessage::of(message, &self.options, session.packet_max) {
+            Ok(outgoing) => outgoing,
             Err(text) => return Ok(failed(Class::Permanent, text)),
         };
-        let topic = letter.topic.clone();
-        let verdict = session.send(letter).await.map_err(Stopped::Outage)?;
+        let topic = outgoing.topic.clone();
+        let verdict = session.send(outgoing).await.map_err(Stopped::Outage)?;
         Ok(match verdict {
-            Verdict::Unheard if self.options.holds_unheard => {
+            Verdict::NoSubscriber if self.options.holds_unrouted => {
                 let text = format!(
                     "the MQTT topic {topic:?} has no subscribers. Hint: if a server-side rule or \
                      bridge consumes it, as in EMQX, set no_subscriber = \"drop\""
                 );
                 failed(Class::Outage, text)
             }
-            Verdict::Taken | Verdict::Unheard => Outcome::Sent { duplicate: false },
+            Verdict::Taken | Verdict::NoSubscriber => Outcome::Sent { duplicate: false },
             Verdict::Refused(class, reason) => {
                 let text = format!("the MQTT server rejected a message to {topic:?}: {reason}");
                 failed(class, text)
@@ -75,8 +75,8 @@ impl Broker for MqttBroker {
     async fn check(&self) -> Result<(), CheckError> {
         match Session::open(&self.options, self.tls.as_ref()).await {
             Ok(_) => Ok(()),
-            Err(Problem::Away(text)) => Err(CheckError::Unavailable(text)),
-            Err(Problem::Unfit(text)) => Err(CheckError::Unfit(text)),
+            Err(Problem::Unavailable(text)) => Err(CheckError::Unavailable(text)),
+            Err(Problem::Unsupported(text)) => Err(CheckError::Unfit(text)),
         }
     }
 
@@ -88,7 +88,7 @@ impl Broker for MqttBroker {
             Some(session) => session,
             None => match Session::open(&self.options, self.tls.as_ref()).await {
                 Ok(session) => session,
-                Err(Problem::Away(text) | Problem::Unfit(text)) => {
+                Err(Problem::Unavailable(text) | Problem::Unsupported(text)) => {
                     return Answer::untried(batch, Stopped::Outage(text));
                 }
             },

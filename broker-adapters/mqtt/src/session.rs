@@ -21,7 +21,7 @@ use tokio::time::timeout;
 use uuid::Uuid;
 
 use crate::classify::{Size, Verdict, acknowledged, is_too_large, received};
-use crate::encode::Letter;
+use crate::encode::EncodedMessage;
 use crate::options::Options;
 
 /// The total timeout for connecting and authenticating, across all servers.
@@ -35,9 +35,9 @@ const WIDTH: u16 = 1_000;
 #[derive(Debug)]
 pub enum Problem {
     /// No server accepts the connection.
-    Away(String),
+    Unavailable(String),
     /// The server cannot do what the options ask for.
-    Unfit(String),
+    Unsupported(String),
 }
 
 /// A connection that a server has accepted.
@@ -63,7 +63,7 @@ struct Shared {
     largest: Mutex<Size>,
     silence: Silence,
     /// QoS 2 packets without a subscriber. The second acknowledgement does not repeat that reason.
-    unheard: Mutex<HashSet<u16>>,
+    unrouted: Mutex<HashSet<u16>>,
 }
 
 impl Session {
@@ -88,7 +88,7 @@ impl Session {
             problems.push(format!("{}:{}: {problem}", server.0, server.1));
         }
         let problems = problems.join("; ");
-        Err(Problem::Away(format!(
+        Err(Problem::Unavailable(format!(
             "cannot connect to the MQTT server at {problems}"
         )))
     }
@@ -106,12 +106,12 @@ impl Session {
         {
             let text =
                 format!("the MQTT server does not support QoS {qos}. Hint: check the `qos` option");
-            return Err(Problem::Unfit(text));
+            return Err(Problem::Unsupported(text));
         }
         if options.retain && limits.and_then(|l| l.retain_available) == Some(0) {
             let text = "the MQTT server does not support retained messages. Hint: remove the \
                         `retain` option";
-            return Err(Problem::Unfit(text.to_owned()));
+            return Err(Problem::Unsupported(text.to_owned()));
         }
         let shared = Arc::<Shared>::default();
         let packet_max = limits.and_then(|l| l.max_packet_size).unwrap_or(u32::MAX);
@@ -137,13 +137,13 @@ impl Session {
     ///
     /// # Errors
     /// Why the connection is unusable.
-    pub async fn send(&self, letter: Letter) -> Result<Verdict, String> {
-        let Letter {
+    pub async fn send(&self, outgoing: EncodedMessage) -> Result<Verdict, String> {
+        let EncodedMessage {
             topic,
             options,
             payload,
             bytes,
-        } = letter;
+        } = outgoing;
         let size = Size {
             payload: payload.len(),
             packet: bytes,
@@ -170,8 +170,8 @@ impl Session {
             PublishResult::Qos1(answer) => acknowledged(answer.reason),
             PublishResult::Qos2PubRecRejected(answer) => received(answer.reason),
             PublishResult::Qos2Completed(answer) => {
-                match lock(&self.shared.unheard).remove(&answer.pkid) {
-                    true => Verdict::Unheard,
+                match lock(&self.shared.unrouted).remove(&answer.pkid) {
+                    true => Verdict::NoSubscriber,
                     false => Verdict::Taken,
                 }
             }
@@ -262,7 +262,7 @@ async fn drive(mut events: EventLoop, shared: Arc<Shared>) {
             Ok(Event::Incoming(Packet::PubRec(answer)))
                 if answer.reason == PubRecReason::NoMatchingSubscribers =>
             {
-                lock(&shared.unheard).insert(answer.pkid);
+                lock(&shared.unrouted).insert(answer.pkid);
             }
             Ok(_) => {}
             Err(error) => {

@@ -13,7 +13,7 @@ use crate::source::outage;
 const FETCHED_MAX: usize = 512;
 
 /// A cursor over one topic's messages in a stream.
-pub(crate) struct Reading {
+pub(crate) struct Cursor {
     pub stream: String,
     pub subject: String,
     pub consumer: Consumer<pull::Config>,
@@ -24,7 +24,7 @@ pub(crate) struct Reading {
     pub idle: Option<(Instant, i64)>,
 }
 
-impl Reading {
+impl Cursor {
     /// What there is now, without waiting for more.
     pub async fn read(
         &mut self,

@@ -95,10 +95,10 @@ impl Link {
         let inbox = client.new_inbox();
         let answers = client.subscribe(format!("{inbox}.*")).await;
         let mut answers = answers.map_err(|error| error.to_string())?;
-        let (mut reader, reading) = (JoinSet::new(), waiting.clone());
+        let (mut reader, cursor) = (JoinSet::new(), waiting.clone());
         reader.spawn(async move {
             while let Some(answer) = answers.next().await {
-                reading.answered(answer);
+                cursor.answered(answer);
             }
         });
         Ok(Self {
@@ -134,8 +134,8 @@ impl Link {
     pub fn expect_connected(&self) -> Result<(), String> {
         let waiting = self.waiting.requests();
         match self.client.connection_state() {
-            State::Connected if !waiting.deaf && !waiting.is_silent => Ok(()),
-            _ => Err(waiting.trouble.clone()),
+            State::Connected if !waiting.replies_denied && !waiting.is_silent => Ok(()),
+            _ => Err(waiting.last_error.clone()),
         }
     }
 
@@ -186,7 +186,7 @@ impl Link {
                 None => {
                     requests.is_silent = true;
                     requests.lose_all("the server does not respond".to_owned());
-                    return Err(NoAnswer::Lost(requests.trouble.clone()));
+                    return Err(NoAnswer::Lost(requests.last_error.clone()));
                 }
             }
         }
@@ -225,7 +225,7 @@ impl Link {
             answer = &mut answered => answer,
         };
         // The code that dropped the request has recorded the reason.
-        answer.unwrap_or_else(|_| Err(NoAnswer::Lost(self.waiting.requests().trouble.clone())))
+        answer.unwrap_or_else(|_| Err(NoAnswer::Lost(self.waiting.requests().last_error.clone())))
     }
 }
 
@@ -248,9 +248,9 @@ struct Requests {
     /// By the last part of the subject that their responses come to.
     open: HashMap<u64, Request>,
     /// The last error.
-    trouble: String,
+    last_error: String,
     /// Our user may not receive responses.
-    deaf: bool,
+    replies_denied: bool,
     /// An echo has timed out.
     is_silent: bool,
     /// When the last response arrived.
@@ -286,11 +286,11 @@ impl Waiting {
     fn happened(&self, event: &Event) {
         let mut requests = self.requests();
         match event {
-            Event::Connected => requests.deaf = false,
+            Event::Connected => requests.replies_denied = false,
             Event::Disconnected => requests.lose_all("the connection was lost".to_owned()),
-            Event::ClientError(ClientError::Other(text)) => requests.trouble.clone_from(text),
+            Event::ClientError(ClientError::Other(text)) => requests.last_error.clone_from(text),
             Event::ServerError(ServerError::Other(text)) => requests.refused(text),
-            Event::ServerError(error) => requests.trouble = error.to_string(),
+            Event::ServerError(error) => requests.last_error = error.to_string(),
             _ => {}
         }
     }
@@ -303,20 +303,20 @@ impl Requests {
         ahead.map(|(_, request)| request.bytes).max().unwrap_or(0)
     }
 
-    fn lose_all(&mut self, trouble: String) {
-        self.trouble = trouble;
+    fn lose_all(&mut self, last_error: String) {
+        self.last_error = last_error;
         self.open.clear();
     }
 
     /// The server names the subject, and not the message.
     fn refused(&mut self, text: &str) {
         if text.starts_with("Permissions Violation for Subscription") {
-            self.deaf = true;
+            self.replies_denied = true;
             self.lose_all(format!("cannot receive acknowledgements: {text}"));
         }
         let subject = text.strip_prefix("Permissions Violation for Publish to ");
         let Some(subject) = subject.map(|subject| subject.trim_matches('"')) else {
-            return self.trouble = text.to_owned();
+            return self.last_error = text.to_owned();
         };
         for (_, request) in self
             .open

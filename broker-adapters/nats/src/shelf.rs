@@ -14,12 +14,12 @@ use outbox_core::{Absence, Pending, SourceError, TopicPartition};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::cursor::Reading;
+use crate::cursor::Cursor;
 use crate::options::Options;
 use crate::source::{NatsSource, outage};
 
 /// The poll interval and the timeout for a lagging replica.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const LAGS_MAX: Duration = Duration::from_secs(15);
 /// Most gaps whose positions are requested, because they come in one response. With more, no part
 /// of the stream counts as complete.
@@ -38,9 +38,9 @@ struct Subject {
     /// The sequence of its last message; 0 when it has none.
     last: i64,
     /// `None` before the first page.
-    reading: Option<Reading>,
+    cursor: Option<Cursor>,
     /// When the last message arrived.
-    heard: Instant,
+    received_at: Instant,
     /// The sequence to read from.
     start: i64,
     /// After a seek, the start of the window. The message at `start` must be older.
@@ -79,8 +79,8 @@ impl NatsShelf {
                 partition: 0,
             },
             last: 0,
-            reading: None,
-            heard: Instant::now(),
+            cursor: None,
+            received_at: Instant::now(),
             start: 1,
             since: None,
             config: Value::Null,
@@ -122,42 +122,42 @@ impl Shelf for NatsShelf {
 #[async_trait]
 impl Look for Subject {
     async fn next(&mut self, max_bytes: usize) -> Result<Page, SourceError> {
-        let mut reading = match self.reading.take() {
-            Some(reading) => reading,
+        let mut cursor = match self.cursor.take() {
+            Some(cursor) => cursor,
             None => {
-                self.heard = Instant::now();
+                self.received_at = Instant::now();
                 let (stream, subject) = (self.stream.clone(), self.of.topic.to_string());
                 self.nats.read_from(stream, subject, self.start).await?
             }
         };
-        let begun = reading.next;
-        let read = self.nats.read(&mut reading, &self.of, max_bytes).await;
+        let begun = cursor.next;
+        let read = self.nats.read(&mut cursor, &self.of, max_bytes).await;
         let records = read?.records;
         if let Some(first) = records.first() {
             // The server's clock was slow, so the seek may have skipped a part of the window.
             if (self.since.take()).is_some_and(|since| is_enqueued_since(first, since)) {
-                self.forget(&reading).await;
+                self.forget(&cursor).await;
                 self.start = 1;
                 return Ok(Page::default());
             }
             self.oldest.get_or_insert(first.timestamp);
         }
         match records.is_empty() {
-            false => self.heard = Instant::now(),
+            false => self.received_at = Instant::now(),
             // It may have been removed meanwhile.
             true => self.last = self.last().await?,
         }
-        let ended = reading.next > self.last;
+        let ended = cursor.next > self.last;
         let page = Page {
             records,
             whole_since: self.whole_since(begun, ended).await?,
             ended,
         };
         match ended {
-            true => self.forget(&reading).await,
+            true => self.forget(&cursor).await,
             false => {
                 self.wait(page.records.is_empty()).await?;
-                self.reading = Some(reading);
+                self.cursor = Some(cursor);
             }
         }
         Ok(page)
@@ -243,7 +243,7 @@ impl Subject {
         let whole = (number("first_seq") > begun).then(|| time(&state[oldest]));
         self.trimmed = self.trimmed.max(whole);
         let gap = match number("num_deleted") {
-            1..=GAPS_MAX if ended => Some(self.behind_gaps(&state).await?),
+            1..=GAPS_MAX if ended => Some(self.after_gaps(&state).await?),
             1.. if ended => Some(time(&state["last_ts"])),
             _ => None,
         };
@@ -251,7 +251,7 @@ impl Subject {
     }
 
     /// When the first message after all gaps was stored.
-    async fn behind_gaps(&self, state: &Value) -> Result<DateTime<Utc>, SourceError> {
+    async fn after_gaps(&self, state: &Value) -> Result<DateTime<Utc>, SourceError> {
         let info = self.info(json!({ "deleted_details": true })).await?;
         let gaps = info["state"]["deleted"].as_array().into_iter().flatten();
         let last = gaps.filter_map(Value::as_i64).max().unwrap_or_default();
@@ -266,7 +266,7 @@ impl Subject {
 
     /// Waits for a lagging replica.
     async fn wait(&self, is_silent: bool) -> Result<(), SourceError> {
-        if self.heard.elapsed() > LAGS_MAX {
+        if self.received_at.elapsed() > LAGS_MAX {
             let (stream, last) = (&self.stream, self.last);
             let text = format!(
                 "stream {stream} did not return the messages up to {last} within {LAGS_MAX:?}"
@@ -274,21 +274,21 @@ impl Subject {
             return Err(outage(text));
         }
         if is_silent {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
-    /// Removes the server's end of `reading`, which would be gone after half a minute in any case.
-    async fn forget(&self, reading: &Reading) {
-        let name = &reading.consumer.cached_info().name;
+    /// Removes the server's end of `cursor`, which would be gone after half a minute in any case.
+    async fn forget(&self, cursor: &Cursor) {
+        let name = &cursor.consumer.cached_info().name;
         let what = format!("CONSUMER.DELETE.{}.{name}", self.stream);
         let _ = self.nats.ask(&what, json!({})).await;
     }
 }
 
 /// Parses a time. A missing one means now, so that no part of the stream counts as complete.
-fn time(told: &Value) -> DateTime<Utc> {
-    let told = told.as_str().and_then(|text| text.parse().ok());
-    told.unwrap_or_else(Utc::now)
+fn time(reported: &Value) -> DateTime<Utc> {
+    let reported = reported.as_str().and_then(|text| text.parse().ok());
+    reported.unwrap_or_else(Utc::now)
 }

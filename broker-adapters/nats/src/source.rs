@@ -23,7 +23,7 @@ use serde_json::{Value, json};
 use tokio::sync::{Mutex, OnceCell};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::cursor::Reading;
+use crate::cursor::Cursor;
 use crate::options::Options;
 
 const BUCKET: &str = "outbox-offsets";
@@ -31,7 +31,7 @@ const ANSWERED_WITHIN: Duration = Duration::from_secs(5);
 /// Fewer bytes within that time are only pings.
 const PROGRESS_BYTES_MIN: u64 = 16 * 1024;
 /// The poll interval for idle streams.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval between searches for new topics, and the wait before an idle topic's offset
 /// advances. It exceeds the lag between replicas.
 const SETTLED_AFTER: Duration = Duration::from_secs(5);
@@ -41,7 +41,7 @@ pub(crate) struct NatsSource {
     options: Options,
     streams: OnceCell<jetstream::Context>,
     topics: Mutex<Topics>,
-    readings: Mutex<HashMap<TopicPartition, Reading>>,
+    cursors: Mutex<HashMap<TopicPartition, Cursor>>,
     offsets: OnceCell<kv::Store>,
 }
 
@@ -71,7 +71,7 @@ impl NatsSource {
             options,
             streams: OnceCell::new(),
             topics: Mutex::default(),
-            readings: Mutex::default(),
+            cursors: Mutex::default(),
             offsets: OnceCell::new(),
         }
     }
@@ -167,13 +167,13 @@ impl NatsSource {
     /// Reads what is there now. It times out only when no bytes arrive.
     pub async fn read(
         &self,
-        reading: &mut Reading,
+        cursor: &mut Cursor,
         from: &TopicPartition,
         max_bytes: usize,
     ) -> Result<Stretch, SourceError> {
         let statistics = self.streams().await?.client().statistics();
         let received = || statistics.in_bytes.load(Ordering::Relaxed);
-        let mut read = pin!(reading.read(from, max_bytes));
+        let mut read = pin!(cursor.read(from, max_bytes));
         loop {
             let before = received();
             match timeout(ANSWERED_WITHIN, &mut read).await {
@@ -190,7 +190,7 @@ impl NatsSource {
         stream.ok_or_else(|| outage(format!("no stream contains messages of topic {topic}")))
     }
 
-    async fn open(&self, from: &TopicPartition, offset: i64) -> Result<Reading, SourceError> {
+    async fn open(&self, from: &TopicPartition, offset: i64) -> Result<Cursor, SourceError> {
         let stream = self.stream_of(&from.topic).await?.name;
         let State { first, end, .. } = self.state(&stream).await?;
         if !(first..=end).contains(&offset) {
@@ -207,7 +207,7 @@ impl NatsSource {
         stream: String,
         subject: String,
         offset: i64,
-    ) -> Result<Reading, SourceError> {
+    ) -> Result<Cursor, SourceError> {
         let reader = pull::Config {
             deliver_policy: DeliverPolicy::ByStartSequence {
                 start_sequence: offset as u64,
@@ -224,7 +224,7 @@ impl NatsSource {
             .await?
             .create_consumer_on_stream(reader, &*stream)
             .await;
-        Ok(Reading {
+        Ok(Cursor {
             consumer: consumer.map_err(outage)?,
             stream,
             subject,
@@ -235,22 +235,22 @@ impl NatsSource {
     }
 
     /// After an empty fetch, checks whether the topic really has no messages.
-    async fn pass_idle(&self, reading: &mut Reading) -> Result<(), SourceError> {
-        let Some((since, end)) = reading.idle else {
-            reading.idle = Some((Instant::now(), self.state(&reading.stream).await?.end));
+    async fn pass_idle(&self, cursor: &mut Cursor) -> Result<(), SourceError> {
+        let Some((since, end)) = cursor.idle else {
+            cursor.idle = Some((Instant::now(), self.state(&cursor.stream).await?.end));
             return Ok(());
         };
         if since.elapsed() < SETTLED_AFTER {
             return Ok(());
         }
-        reading.idle = None;
-        let question = json!({ "seq": reading.next, "next_by_subj": reading.subject });
+        cursor.idle = None;
+        let question = json!({ "seq": cursor.next, "next_by_subj": cursor.subject });
         let found = self
-            .ask(&format!("STREAM.MSG.GET.{}", reading.stream), question)
+            .ask(&format!("STREAM.MSG.GET.{}", cursor.stream), question)
             .await?;
         const NO_MESSAGE: i64 = 10_037;
         if found["error"]["err_code"].as_i64() == Some(NO_MESSAGE) {
-            reading.next = reading.next.max(end);
+            cursor.next = cursor.next.max(end);
         }
         Ok(())
     }
@@ -325,34 +325,31 @@ impl Source for NatsSource {
         offset: i64,
         max_bytes: usize,
     ) -> Result<Stretch, SourceError> {
-        let mut readings = self.readings.lock().await;
+        let mut cursors = self.cursors.lock().await;
         // A cursor that failed or is at another offset is dropped. Its consumer expires soon after.
-        let mut reading = match readings
-            .remove(from)
-            .filter(|reading| reading.next == offset)
-        {
-            Some(reading) => reading,
+        let mut cursor = match cursors.remove(from).filter(|cursor| cursor.next == offset) {
+            Some(cursor) => cursor,
             None => self.open(from, offset).await?,
         };
-        let mut stretch = self.read(&mut reading, from, max_bytes).await?;
+        let mut stretch = self.read(&mut cursor, from, max_bytes).await?;
         match stretch.records.is_empty() {
-            true => self.pass_idle(&mut reading).await?,
-            false => reading.idle = None,
+            true => self.pass_idle(&mut cursor).await?,
+            false => cursor.idle = None,
         }
-        stretch.next = reading.next;
+        stretch.next = cursor.next;
         // Holes are other topics' messages, unless the stream has dropped unread messages.
         if stretch.next > offset + stretch.records.len() as i64 {
-            let State { first, end, .. } = self.state(&reading.stream).await?;
+            let State { first, end, .. } = self.state(&cursor.stream).await?;
             if first > offset {
                 return Err(SourceError::OffsetOutOfRange { offset, first, end });
             }
         }
-        readings.insert(from.clone(), reading);
+        cursors.insert(from.clone(), cursor);
         Ok(stretch)
     }
 
     async fn changed(&self) {
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 
     async fn commit(&self, group: &str, next: &[(TopicPartition, i64)]) -> Result<(), SourceError> {

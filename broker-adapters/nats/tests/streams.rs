@@ -417,7 +417,7 @@ async fn stored(streams: &jetstream::Context, stream: &str, seq: u64) -> DateTim
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_looks_sees_every_message_and_since_when_a_stream_is_whole() {
+async fn a_scan_returns_every_message_and_since_when_a_stream_is_complete() {
     let server = server("");
     let streams = streams(server.url()).await;
     let subjects = ["orders.>", "refunds", "returns"];
@@ -499,7 +499,7 @@ async fn seek_skips_history_and_a_recreated_stream_is_a_loss() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_cannot_look_is_told_why() {
+async fn a_failed_scan_reports_its_cause() {
     let mut server = server(
         "authorization { users: [\n\
            { user: admin, password: admin }\n\

@@ -39,15 +39,15 @@ struct Link {
 }
 
 /// Why a part was not stored.
-enum Hitch {
+enum PartError {
     Stopped(Stopped),
     OneMessage(String),
 }
 
-impl From<sqlx::Error> for Hitch {
+impl From<sqlx::Error> for PartError {
     fn from(error: sqlx::Error) -> Self {
         match fault(&error) {
-            Fault::Everybody(text) => Self::Stopped(Stopped::Outage(text)),
+            Fault::AllMessages(text) => Self::Stopped(Stopped::Outage(text)),
             Fault::OneMessage(text) => Self::OneMessage(text),
         }
     }
@@ -77,10 +77,10 @@ impl TableBroker {
         link: &mut Option<Link>,
         fence: &Fence,
         messages: &[&Pending],
-    ) -> Result<Vec<Outcome>, Hitch> {
+    ) -> Result<Vec<Outcome>, PartError> {
         let mut open = match link.take() {
             Some(open) => open,
-            None => self.connect().await.map_err(Hitch::Stopped)?,
+            None => self.connect().await.map_err(PartError::Stopped)?,
         };
         let limit = deadline::for_bytes(
             ANSWERS_WITHIN,
@@ -100,16 +100,16 @@ impl TableBroker {
         };
         let stored = timeout(limit, storing).await.map_err(|_| {
             let text = format!("no response from the server within {limit:.0?}");
-            Hitch::Stopped(Stopped::Outage(text))
+            PartError::Stopped(Stopped::Outage(text))
         })?;
-        if !matches!(stored, Err(Hitch::Stopped(Stopped::Outage(_)))) {
+        if !matches!(stored, Err(PartError::Stopped(Stopped::Outage(_)))) {
             *link = Some(open);
         }
         stored
     }
 
     /// Registers this relay as the publisher, unless a newer epoch has registered.
-    async fn lead(&self, connection: &mut PgConnection, fence: &Fence) -> Result<(), Hitch> {
+    async fn lead(&self, connection: &mut PgConnection, fence: &Fence) -> Result<(), PartError> {
         let publishers = &self.options.table.publishers;
         let enter = format!(
             "insert into {publishers} as publisher (store, destination, epoch) values ($1, $2, $3) \
@@ -129,7 +129,7 @@ impl TableBroker {
         connection: &mut PgConnection,
         fence: &Fence,
         messages: &[&Pending],
-    ) -> Result<Vec<Outcome>, Hitch> {
+    ) -> Result<Vec<Outcome>, PartError> {
         let (events, publishers) = (&self.options.table.events, &self.options.table.publishers);
         let insert = format!(
             "with turn as materialized ( \
@@ -166,7 +166,7 @@ impl TableBroker {
             .bind(columns.payload);
         let (leads, stored) = insert.fetch_one(&mut *connection).await?;
         if !leads {
-            return Err(Hitch::Stopped(self.why_not(connection, fence).await?));
+            return Err(PartError::Stopped(self.why_not(connection, fence).await?));
         }
         let stored: HashSet<_> = stored.into_iter().collect();
         let outcome = |message: &Pending| Outcome::Sent {
@@ -211,10 +211,13 @@ async fn begin(connection: &mut PgConnection, limit: Duration) -> sqlx::Result<(
 }
 
 /// Commits after success, and rolls back otherwise. After an outage the connection is dropped.
-async fn end<T>(connection: &mut PgConnection, result: Result<T, Hitch>) -> Result<T, Hitch> {
+async fn end<T>(
+    connection: &mut PgConnection,
+    result: Result<T, PartError>,
+) -> Result<T, PartError> {
     let statement = match &result {
         Ok(_) => "commit",
-        Err(Hitch::Stopped(Stopped::Outage(_))) => return result,
+        Err(PartError::Stopped(Stopped::Outage(_))) => return result,
         Err(_) => "rollback",
     };
     connection.execute(statement).await?;
@@ -288,7 +291,7 @@ impl Broker for TableBroker {
         let unavailable = |text| Err(CheckError::Unavailable(text));
         match looked.map(|looked| looked.map_err(|error| fault(&error))) {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(Fault::Everybody(text) | Fault::OneMessage(text))) => unavailable(text),
+            Ok(Err(Fault::AllMessages(text) | Fault::OneMessage(text))) => unavailable(text),
             Err(_) => unavailable(format!(
                 "no response from the server within {ANSWERS_WITHIN:?}"
             )),
@@ -318,9 +321,9 @@ impl Broker for TableBroker {
                     }
                     (next, most) = (last + 1, PART_MESSAGES.min(most * 2));
                 }
-                Err(Hitch::Stopped(why)) => stopped = Some(why),
-                Err(Hitch::OneMessage(_)) if indexes.len() > 1 => most = indexes.len() / 2,
-                Err(Hitch::OneMessage(text)) => {
+                Err(PartError::Stopped(why)) => stopped = Some(why),
+                Err(PartError::OneMessage(_)) if indexes.len() > 1 => most = indexes.len() / 2,
+                Err(PartError::OneMessage(text)) => {
                     held.extend(key(last));
                     let class = Class::Transient;
                     outcomes[last] = Outcome::Failed(Failure { class, text });

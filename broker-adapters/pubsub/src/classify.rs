@@ -13,13 +13,13 @@ pub struct Refusal {
 
 /// The scope of a failed request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Blame {
+pub enum Scope {
     /// Possibly one of its messages.
     Message,
     /// Every message for its topic.
     Topic,
     /// All messages: the service is unreachable, or rejects the login.
-    Everybody,
+    AllMessages,
 }
 
 impl Refusal {
@@ -38,14 +38,14 @@ impl Refusal {
             .any(|words| text.contains(words))
     }
 
-    pub fn blame(&self) -> Blame {
+    pub fn scope(&self) -> Scope {
         match self.code {
             // Its size, its attributes, or that it does not fit its topic's schema.
-            Code::InvalidArgument | Code::OutOfRange => Blame::Message,
+            Code::InvalidArgument | Code::OutOfRange => Scope::Message,
             // It is missing, we may not publish there, or the key that encrypts it is disabled.
-            Code::NotFound | Code::PermissionDenied | Code::FailedPrecondition => Blame::Topic,
+            Code::NotFound | Code::PermissionDenied | Code::FailedPrecondition => Scope::Topic,
             // Quotas apply to the whole project, and the other codes are service failures.
-            _ => Blame::Everybody,
+            _ => Scope::AllMessages,
         }
     }
 }

@@ -33,7 +33,7 @@ const CONNECTED_WITHIN: Duration = Duration::from_secs(5);
 const IDLE_MAX: Duration = Duration::from_secs(60);
 /// Silence is counted in steps of this length, so that a stall of this process does not count
 /// against the server.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const SILENCE_STEP: Duration = Duration::from_millis(500);
 /// A response with more bytes is rejected: as many messages as are pulled at once have no more.
 const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
 
@@ -43,7 +43,7 @@ pub struct Connection {
     origin: Uri,
     requests: SendRequest<Body>,
     /// When the server last sent a byte.
-    heard: Heard,
+    last_read: LastRead,
     tasks: Tasks,
     _ends: Arc<DropGuard>,
 }
@@ -74,7 +74,7 @@ impl Connection {
 
     /// Whether another one is needed.
     pub fn is_closed(&self) -> bool {
-        let is_idle = lock(&self.heard).elapsed() > IDLE_MAX;
+        let is_idle = lock(&self.last_read).elapsed() > IDLE_MAX;
         is_idle || self.requests.is_closed() || self.tasks.0.is_cancelled()
     }
 
@@ -89,17 +89,17 @@ impl Connection {
             .max_decoding_message_size(ANSWER_BYTES_MAX);
         let path = PathAndQuery::from_static(C::PATH);
         let mut answer = pin!(grpc.unary(request, path, ProstCodec::default()));
-        let (mut heard, mut silent) = (Instant::now(), Duration::ZERO);
+        let (mut last_read, mut silent) = (Instant::now(), Duration::ZERO);
         while silent < C::SILENCE_MAX {
             tokio::select! {
                 biased;
                 () = self.tasks.0.cancelled() => return silence(),
                 answer = &mut answer => return Ok(answer?.into_inner()),
-                () = sleep(LOOK_EVERY) => silent += LOOK_EVERY,
+                () = sleep(SILENCE_STEP) => silent += SILENCE_STEP,
             }
-            let last = *lock(&self.heard);
-            if last > heard {
-                (heard, silent) = (last, Duration::ZERO);
+            let last = *lock(&self.last_read);
+            if last > last_read {
+                (last_read, silent) = (last, Duration::ZERO);
             }
         }
         self.tasks.0.cancel();
@@ -108,11 +108,11 @@ impl Connection {
 }
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
-type Heard = Arc<Mutex<Instant>>;
+type LastRead = Arc<Mutex<Instant>>;
 
 async fn connect(server: &Uri, tls: Option<Arc<ClientConfig>>) -> Result<Connection, Error> {
-    let heard = Heard::new(Mutex::new(Instant::now()));
-    let stream = stream(server, tls, heard.clone()).await?;
+    let last_read = LastRead::new(Mutex::new(Instant::now()));
+    let stream = stream(server, tls, last_read.clone()).await?;
     let ended = CancellationToken::new();
     let (tasks, ends) = (Tasks(ended.clone()), Arc::new(ended.drop_guard()));
     let connecting = Builder::new(tasks.clone()).handshake(TokioIo::new(stream));
@@ -125,7 +125,7 @@ async fn connect(server: &Uri, tls: Option<Arc<ClientConfig>>) -> Result<Connect
     Ok(Connection {
         origin: server.clone(),
         requests,
-        heard,
+        last_read,
         tasks,
         _ends: ends,
     })
@@ -134,7 +134,7 @@ async fn connect(server: &Uri, tls: Option<Arc<ClientConfig>>) -> Result<Connect
 async fn stream(
     server: &Uri,
     tls: Option<Arc<ClientConfig>>,
-    heard: Heard,
+    last_read: LastRead,
 ) -> Result<Box<dyn Stream>, Error> {
     let host = server.host().unwrap_or_default();
     // An IPv6 address has brackets in a URL only.
@@ -146,7 +146,7 @@ async fn stream(
     };
     stream.set_nodelay(true)?;
     let (read, write) = stream.into_split();
-    let hear = move |_: &[u8]| *lock(&heard) = Instant::now();
+    let hear = move |_: &[u8]| *lock(&last_read) = Instant::now();
     let stream = join(InspectReader::new(read, hear), write);
     let Some(config) = tls else {
         return Ok(Box::new(stream));
@@ -156,8 +156,8 @@ async fn stream(
     Ok(Box::new(encrypted))
 }
 
-fn lock(heard: &Heard) -> MutexGuard<'_, Instant> {
-    heard.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(last_read: &LastRead) -> MutexGuard<'_, Instant> {
+    last_read.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}

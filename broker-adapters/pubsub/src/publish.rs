@@ -18,9 +18,9 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 use tonic::Code;
 
-use crate::classify::{Blame, Refusal};
+use crate::classify::{Refusal, Scope};
 use crate::client::{Client, Session};
-use crate::encode::letter;
+use crate::encode::wire_message;
 use crate::options::Options;
 use crate::protocol::{GetTopic, Publish, TestIamPermissions};
 
@@ -72,9 +72,10 @@ impl PubsubBroker {
         let mut outcomes = vec![Outcome::Untried; part.messages.len()];
         let stopped = match self.options.topic_of(&part.messages[0]) {
             Ok(topic) => {
-                let letter = |message| letter(message, self.options.format, key);
-                let letters: Vec<_> = part.messages.iter().map(letter).collect();
-                let sending = self.send_to(&topic, &letters, key.is_some(), round, &mut outcomes);
+                let wire_message = |message| wire_message(message, self.options.format, key);
+                let wire_messages: Vec<_> = part.messages.iter().map(wire_message).collect();
+                let sending =
+                    self.send_to(&topic, &wire_messages, key.is_some(), round, &mut outcomes);
                 sending.await
             }
             Err(text) => {
@@ -89,35 +90,35 @@ impl PubsubBroker {
     async fn send_to(
         &self,
         topic: &str,
-        letters: &[Bytes],
+        wire_messages: &[Bytes],
         in_order: bool,
         round: &Round<'_>,
         outcomes: &mut [Outcome],
     ) -> Option<Stopped> {
-        let mut requests = requests(letters);
+        let mut requests = requests(wire_messages);
         while let Some(request) = requests.pop_front() {
             let _turn = round.turn().await?;
             let outcomes = &mut outcomes[request.clone()];
             let sent = round.session.call(Publish {
                 topic: topic.to_owned(),
-                messages: letters[request.clone()].to_vec(),
+                messages: wire_messages[request.clone()].to_vec(),
             });
             let Err(refusal) = sent.await else {
                 outcomes.fill(Outcome::Sent { duplicate: false });
                 continue;
             };
-            let class = match refusal.blame() {
+            let class = match refusal.scope() {
                 // Google does not identify the invalid message, so try both halves in order.
-                Blame::Message if request.len() > 1 => {
+                Scope::Message if request.len() > 1 => {
                     let middle = request.start + request.len() / 2;
                     requests.push_front(middle..request.end);
                     requests.push_front(request.start..middle);
                     continue;
                 }
-                Blame::Message if refusal.is_about_size() => Class::Permanent,
-                Blame::Message => Class::Transient,
-                Blame::Topic => Class::Outage,
-                Blame::Everybody => {
+                Scope::Message if refusal.is_about_size() => Class::Permanent,
+                Scope::Message => Class::Transient,
+                Scope::Topic => Class::Outage,
+                Scope::AllMessages => {
                     round.turns.close();
                     return Some(Stopped::Outage(refusal.text));
                 }
@@ -132,7 +133,7 @@ impl PubsubBroker {
 
     /// Checks the permission to publish to `topic`. The call needs no permission itself, but the
     /// emulator lacks it.
-    async fn look(&self, session: &Session<'_>, topic: String) -> Result<(), Refusal> {
+    async fn check_topic(&self, session: &Session<'_>, topic: String) -> Result<(), Refusal> {
         let asked = TestIamPermissions {
             resource: topic.clone(),
             permissions: vec![PUBLISH.to_owned()],
@@ -172,14 +173,16 @@ impl Broker for PubsubBroker {
         let known = self.options.known_topics();
         if known.is_empty() {
             let any = self.options.topic_path("any-topic");
-            let looked = self.look(&session, any).await;
+            let looked = self.check_topic(&session, any).await;
             return match looked {
-                Err(refusal) if refusal.blame() != Blame::Topic => Err(unavailable(refusal)),
+                Err(refusal) if refusal.scope() != Scope::Topic => Err(unavailable(refusal)),
                 _ => Ok(()),
             };
         }
         for topic in known {
-            self.look(&session, topic).await.map_err(unavailable)?;
+            self.check_topic(&session, topic)
+                .await
+                .map_err(unavailable)?;
         }
         Ok(())
     }
@@ -213,18 +216,18 @@ fn fail(outcomes: &mut [Outcome], in_order: bool, class: Class, text: &str) {
     }));
 }
 
-/// Divides `letters` into what goes with one request.
-fn requests(letters: &[Bytes]) -> VecDeque<Range<usize>> {
+/// Divides `wire_messages` into what goes with one request.
+fn requests(wire_messages: &[Bytes]) -> VecDeque<Range<usize>> {
     let mut requests = VecDeque::new();
     let (mut start, mut bytes) = (0, 0);
-    for (n, letter) in letters.iter().enumerate() {
-        if n > start && (n - start == MESSAGES_MAX || bytes + letter.len() > BYTES_MAX) {
+    for (n, wire_message) in wire_messages.iter().enumerate() {
+        if n > start && (n - start == MESSAGES_MAX || bytes + wire_message.len() > BYTES_MAX) {
             requests.push_back(start..n);
             (start, bytes) = (n, 0);
         }
-        bytes += letter.len();
+        bytes += wire_message.len();
     }
-    requests.push_back(start..letters.len());
+    requests.push_back(start..wire_messages.len());
     requests
 }
 

@@ -25,7 +25,7 @@ const BATCH: usize = 1_000;
 const HELD_SECONDS: i32 = 30;
 /// The interval between deadline extensions. It is below a subscription's shortest ack deadline,
 /// ten seconds.
-const SAID_EVERY: Duration = Duration::from_secs(4);
+const EXTEND_INTERVAL: Duration = Duration::from_secs(4);
 
 /// What one subscription hands out.
 pub struct Subscription {
@@ -97,7 +97,7 @@ impl Held {
 
     async fn keep(&self) {
         loop {
-            tokio::time::sleep(SAID_EVERY).await;
+            tokio::time::sleep(EXTEND_INTERVAL).await;
             if let Err(error) = self.hold(HELD_SECONDS).await {
                 tracing::warn!(
                     %error,

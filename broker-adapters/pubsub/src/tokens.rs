@@ -177,7 +177,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_machine_of_google_gives_out_tokens_to_whoever_asks_as_its_programs_do() {
+    async fn tokens_come_from_the_metadata_server() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let host = listener.local_addr().expect("it listens").to_string();
         let tokens = Tokens::new(Credentials::Machine { host }).expect("a client");

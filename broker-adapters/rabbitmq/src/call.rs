@@ -17,9 +17,9 @@ use outbox_broker_kit::deadline;
 use tokio::sync::{RwLock, RwLockReadGuard, SemaphorePermit, watch};
 use tokio::task::yield_now;
 
-use crate::classify::{Trouble, trouble};
-use crate::encode::Letter;
-use crate::session::{Line, Session, lock};
+use crate::classify::{Fault, fault};
+use crate::encode::EncodedMessage;
+use crate::session::{ChannelSlot, Session, lock};
 
 /// The server's response to one message.
 #[derive(Debug, PartialEq)]
@@ -44,7 +44,7 @@ enum Silence {
 /// The messages of one batch in flight. No other call uses its channels, so it can stall alone.
 pub struct Call<'s> {
     pub session: &'s Session,
-    lines: Mutex<HashMap<ShortString, Line>>,
+    lines: Mutex<HashMap<ShortString, ChannelSlot>>,
     /// Returned messages that await their confirmation, with the server's reply text.
     returned: Mutex<Vec<(ShortString, String)>>,
     silence: deadline::Silence,
@@ -75,20 +75,20 @@ impl<'s> Call<'s> {
     ///
     /// # Errors
     /// If the channel or the connection fails first.
-    pub async fn send(&self, letter: &Letter, alone: bool) -> Result<Receipt, Trouble> {
-        self.silence.sending(letter.payload.len());
-        self.session.silence.sending(letter.payload.len());
-        let line = self.line(&letter.exchange);
+    pub async fn send(&self, outgoing: &EncodedMessage, alone: bool) -> Result<Receipt, Fault> {
+        self.silence.sending(outgoing.payload.len());
+        self.session.silence.sending(outgoing.payload.len());
+        let line = self.line(&outgoing.exchange);
         let receipt = match alone {
             true => {
                 let mut own = self.unless_silent(line.write()).await?;
                 let channel = self.unless_silent(Box::pin(self.open(&mut own))).await?;
-                self.publish(channel.map_err(|e| self.trouble(&e))?, letter)
+                self.publish(channel.map_err(|e| self.fault(&e))?, outgoing)
                     .await?
             }
             false => {
                 let shared = self.unless_silent(self.shared(&line)).await?;
-                self.publish(&*shared.map_err(|e| self.trouble(&e))?, letter)
+                self.publish(&*shared.map_err(|e| self.fault(&e))?, outgoing)
                     .await?
             }
         };
@@ -100,20 +100,29 @@ impl<'s> Call<'s> {
         Ok(receipt)
     }
 
-    async fn publish(&self, channel: &Channel, letter: &Letter) -> Result<Receipt, Trouble> {
+    async fn publish(
+        &self,
+        channel: &Channel,
+        outgoing: &EncodedMessage,
+    ) -> Result<Receipt, Fault> {
         let options = BasicPublishOptions {
-            mandatory: letter.mandatory,
+            mandatory: outgoing.mandatory,
             ..BasicPublishOptions::default()
         };
-        let (exchange, routing_key) = (letter.exchange.clone(), letter.routing_key.clone());
-        let properties = letter.properties.clone();
+        let (exchange, routing_key) = (outgoing.exchange.clone(), outgoing.routing_key.clone());
+        let properties = outgoing.properties.clone();
         let confirmed = async {
-            let sent =
-                channel.basic_publish(exchange, routing_key, options, &letter.payload, properties);
+            let sent = channel.basic_publish(
+                exchange,
+                routing_key,
+                options,
+                &outgoing.payload,
+                properties,
+            );
             sent.await?.await
         };
         let confirmation = self.unless_silent(confirmed).await?;
-        let (stored, returned) = match confirmation.map_err(|e| self.trouble(&e))? {
+        let (stored, returned) = match confirmation.map_err(|e| self.fault(&e))? {
             Confirmation::Ack(returned) => (true, returned),
             Confirmation::Nack(returned) => (false, returned),
             // Every channel enables confirms.
@@ -132,7 +141,7 @@ impl<'s> Call<'s> {
         // recorded any return of this message.
         yield_now().await;
         let mut returned = lock(&self.returned);
-        let ours = returned.iter().position(|(id, _)| *id == letter.id);
+        let ours = returned.iter().position(|(id, _)| *id == outgoing.id);
         Ok(match ours.map(|n| returned.swap_remove(n)) {
             Some((_, text)) => Receipt::Returned(text),
             None if stored => Receipt::Stored,
@@ -140,7 +149,7 @@ impl<'s> Call<'s> {
         })
     }
 
-    fn line(&self, exchange: &ShortString) -> Line {
+    fn line(&self, exchange: &ShortString) -> ChannelSlot {
         let mut lines = lock(&self.lines);
         if let Some(line) = lines.get(exchange) {
             return line.clone();
@@ -182,22 +191,22 @@ impl<'s> Call<'s> {
     }
 
     /// A channel that was closed with its connection says nothing of any message.
-    fn trouble(&self, error: &lapin::Error) -> Trouble {
-        match trouble(error) {
-            Trouble::Closed if !self.session.is_open() => Trouble::Connection(error.to_string()),
-            trouble => trouble,
+    fn fault(&self, error: &lapin::Error) -> Fault {
+        match fault(error) {
+            Fault::Closed if !self.session.is_open() => Fault::Connection(error.to_string()),
+            fault => fault,
         }
     }
 
-    async fn unless_silent<T>(&self, work: impl Future<Output = T>) -> Result<T, Trouble> {
+    async fn unless_silent<T>(&self, work: impl Future<Output = T>) -> Result<T, Fault> {
         let mut given_up = self.given_up.subscribe();
         tokio::select! {
             biased;
             done = work => Ok(done),
             // The sender lives as long as we do.
             _ = given_up.changed() => Err(match &*given_up.borrow() {
-                Silence::Queues => Trouble::Silent,
-                Silence::Server(text) => Trouble::Connection(text.clone()),
+                Silence::Queues => Fault::Silent,
+                Silence::Server(text) => Fault::Connection(text.clone()),
             }),
         }
     }

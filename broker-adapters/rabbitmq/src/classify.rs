@@ -6,7 +6,7 @@ use outbox_core::{Class, Failure};
 
 /// What an error is about.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Trouble {
+pub enum Fault {
     /// The server has closed the channel, because of one of the messages that were in flight on it.
     Refused(Failure),
     /// The channel was closed already.
@@ -19,18 +19,18 @@ pub enum Trouble {
 }
 
 /// Classifies an error of a connection or channel.
-pub fn trouble(error: &Error) -> Trouble {
+pub fn fault(error: &Error) -> Fault {
     match error.kind() {
         ErrorKind::ProtocolError(answer) => match answer.kind() {
             AMQPErrorKind::Soft(kind) => {
-                Trouble::Refused(refusal(kind, answer.get_message().as_str()))
+                Fault::Refused(refusal(kind, answer.get_message().as_str()))
             }
-            AMQPErrorKind::Hard(_) => Trouble::Connection(answer.get_message().to_string()),
+            AMQPErrorKind::Hard(_) => Fault::Connection(answer.get_message().to_string()),
         },
-        ErrorKind::InvalidChannelState(..) | ErrorKind::InvalidChannel(_) => Trouble::Closed,
-        ErrorKind::IOError(error) => Trouble::Connection(error.to_string()),
+        ErrorKind::InvalidChannelState(..) | ErrorKind::InvalidChannel(_) => Fault::Closed,
+        ErrorKind::IOError(error) => Fault::Connection(error.to_string()),
         // The list of the client's errors is open. Whatever else there is concerns the connection.
-        _ => Trouble::Connection(error.to_string()),
+        _ => Fault::Connection(error.to_string()),
     }
 }
 

@@ -31,7 +31,7 @@ const NAMESPACE: Uuid = Uuid::from_u128(0x3c1e_0d62_7a4f_5b8e_9d17_52c8_e06b_41f
 
 /// An encoded message and its target.
 #[derive(Debug)]
-pub struct Letter {
+pub struct EncodedMessage {
     /// Where it is published; the default exchange has no name.
     pub exchange: ShortString,
     /// Its routing key.
@@ -46,7 +46,7 @@ pub struct Letter {
     pub payload: Bytes,
 }
 
-impl Letter {
+impl EncodedMessage {
     /// Encodes `message` according to `options`, for a server that takes frames of `frame_max`
     /// bytes.
     ///

@@ -13,9 +13,9 @@ use outbox_core::{
 };
 
 use crate::call::{Call, Receipt};
-use crate::classify::{Trouble, failure, is_denied};
+use crate::classify::{Fault, failure, is_denied};
 use crate::connect::connect;
-use crate::encode::Letter;
+use crate::encode::EncodedMessage;
 use crate::options::Options;
 use crate::session::Session;
 
@@ -48,37 +48,37 @@ impl RabbitBroker {
 
     /// Sends one message. If its shared channel is closed, resends it alone.
     async fn send(&self, call: &Call<'_>, message: &Pending) -> Result<Outcome, Stopped> {
-        let letter = match Letter::of(message, &self.options, call.session.frame_max()) {
-            Ok(letter) => letter,
+        let outgoing = match EncodedMessage::of(message, &self.options, call.session.frame_max()) {
+            Ok(outgoing) => outgoing,
             Err(text) => return Ok(Outcome::Failed(failure(Class::Permanent, &text))),
         };
-        let mut alone = letter.payload.len() >= LARGE;
+        let mut alone = outgoing.payload.len() >= LARGE;
         loop {
-            let failure = match call.send(&letter, alone).await {
+            let failure = match call.send(&outgoing, alone).await {
                 Ok(Receipt::Stored) => return Ok(Outcome::Sent { duplicate: false }),
-                Ok(Receipt::Returned(text)) => no_queue(&letter, &text),
+                Ok(Receipt::Returned(text)) => no_queue(&outgoing, &text),
                 Ok(Receipt::Rejected) => {
                     held("a queue rejected the message: it is full, or has just lost its leader")
                 }
-                Err(Trouble::Silent) => {
+                Err(Fault::Silent) => {
                     held("a queue did not confirm the message: it may have no leader")
                 }
-                Err(Trouble::Connection(text)) => return Err(Stopped::Outage(text)),
-                Err(Trouble::Refused(_) | Trouble::Closed) if !alone => {
+                Err(Fault::Connection(text)) => return Err(Stopped::Outage(text)),
+                Err(Fault::Refused(_) | Fault::Closed) if !alone => {
                     alone = true;
                     continue;
                 }
-                Err(Trouble::Refused(failure)) => failure,
-                Err(Trouble::Closed) => return Ok(Outcome::Untried),
+                Err(Fault::Refused(failure)) => failure,
+                Err(Fault::Closed) => return Ok(Outcome::Untried),
             };
             return Ok(Outcome::Failed(failure));
         }
     }
 }
 
-fn no_queue(letter: &Letter, text: &str) -> Failure {
-    let (exchange, routing_key) = (&letter.exchange, &letter.routing_key);
-    let headers = letter.properties.headers().as_ref();
+fn no_queue(outgoing: &EncodedMessage, text: &str) -> Failure {
+    let (exchange, routing_key) = (&outgoing.exchange, &outgoing.routing_key);
+    let headers = outgoing.properties.headers().as_ref();
     let hint = match headers.is_some_and(|headers| headers.contains_key("x-delay")) {
         true => ". Hint: for a delayed message exchange, set mandatory = false",
         false => "",

@@ -17,7 +17,7 @@ const BLOCKED: &str = "RabbitMQ has blocked all publishers because it is low on 
 
 /// The channel of one exchange. Concurrent publishes share the lock, and a message that is sent
 /// alone takes it exclusively.
-pub type Line = Arc<RwLock<Option<Channel>>>;
+pub type ChannelSlot = Arc<RwLock<Option<Channel>>>;
 
 /// A connection that concurrent calls share.
 pub struct Session {
@@ -28,7 +28,7 @@ pub struct Session {
     pub channels_max: usize,
     turns: Semaphore,
     /// With their exchanges, the least recently used first.
-    idle: Mutex<VecDeque<(ShortString, Line)>>,
+    idle: Mutex<VecDeque<(ShortString, ChannelSlot)>>,
     opened_at: Instant,
 }
 
@@ -77,7 +77,7 @@ impl Session {
     }
 
     /// Takes an idle channel of `exchange`, or one that its first message opens.
-    pub fn line(&self, exchange: &ShortString) -> Line {
+    pub fn line(&self, exchange: &ShortString) -> ChannelSlot {
         let mut idle = lock(&self.idle);
         let found = idle.iter().rposition(|(name, _)| name == exchange);
         let found = found.and_then(|index| idle.remove(index));
@@ -85,7 +85,7 @@ impl Session {
     }
 
     /// Keeps channels without messages in flight for later calls.
-    pub fn put_back(&self, lines: impl Iterator<Item = (ShortString, Line)>) {
+    pub fn put_back(&self, lines: impl Iterator<Item = (ShortString, ChannelSlot)>) {
         let mut idle = lock(&self.idle);
         idle.extend(lines);
         let surplus = idle.len().saturating_sub(self.channels_max);

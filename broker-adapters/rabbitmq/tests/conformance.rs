@@ -11,7 +11,7 @@ use outbox_broker_kit::testing::{batch, pending};
 use outbox_core::Outcome;
 use outbox_rabbitmq::ADAPTER;
 use outbox_test_servers::rabbitmq;
-use stand::{RabbitStand, Way};
+use stand::{RabbitStand, Routing};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -80,7 +80,7 @@ fn suspended_queue_delays_no_other() {
 #[test]
 fn a_missing_queue_holds_up_its_own_messages_only() {
     GROUND.run_among_others(async |stand: &RabbitStand| {
-        cases::a_missing_place_holds_up_its_own_messages_only(&stand.by(Way::Queues)).await;
+        cases::a_missing_place_holds_up_its_own_messages_only(&stand.by(Routing::Queues)).await;
     });
 }
 
@@ -89,7 +89,7 @@ fn a_missing_queue_holds_up_its_own_messages_only() {
 #[test]
 fn a_message_that_no_queue_took_is_never_called_sent() {
     GROUND.run_among_others(async |stand: &RabbitStand| {
-        let stand = stand.by(Way::Queues);
+        let stand = stand.by(Routing::Queues);
         stand.create("a-queue").await;
         for round in 0..100 {
             let endpoint = (ADAPTER.configure)(&stand.address(PASSWORD)).expect("right");
@@ -108,7 +108,7 @@ fn a_message_that_no_queue_took_is_never_called_sent() {
 #[test]
 fn a_missing_queue_is_told_before_a_message_waits_for_it() {
     GROUND.run_among_others(async |stand: &RabbitStand| {
-        let stand = stand.by(Way::Queues);
+        let stand = stand.by(Routing::Queues);
         let only = ("routing_key".to_owned(), "the-only-queue".to_owned());
         let address = stand.address(PASSWORD).with_options([only]);
         let endpoint = (ADAPTER.configure)(&address.expect("one option")).expect("right");
@@ -150,7 +150,7 @@ async fn a_web_server_at_the_address_is_named() {
 #[test]
 fn of_many_messages_those_without_a_queue_are_told_apart() {
     GROUND.run_among_others(async |stand: &RabbitStand| {
-        let stand = stand.by(Way::Queues);
+        let stand = stand.by(Routing::Queues);
         stand.create("mixed").await;
         let relay = Relay::to(&stand).await;
         let message = |n: i64| match n % 3 {
@@ -185,7 +185,7 @@ fn of_many_messages_those_without_a_queue_are_told_apart() {
 #[test]
 fn a_forbidden_routing_key_holds_up_its_own_messages_only() {
     GROUND.run_among_others(async |stand: &RabbitStand| {
-        let stand = stand.by(Way::Topics);
+        let stand = stand.by(Routing::Topics);
         for topic in ["secrets", "news"] {
             stand.create(topic).await;
         }
@@ -230,7 +230,7 @@ impl Drop for Alarm<'_> {
 #[test]
 fn an_alarm_is_an_outage_that_says_so_and_passes() {
     GROUND.run_alone(async |stand: &RabbitStand| {
-        let stand = stand.by(Way::Queues);
+        let stand = stand.by(Routing::Queues);
         stand.create("alarm").await;
         let relay = std::sync::Arc::new(Relay::to(&stand).await);
         let sent: Vec<_> = (1..=2_000)
@@ -294,7 +294,7 @@ fn a_quorum_queue_that_loses_its_leader_loses_nothing() {
 #[test]
 fn uri_parameters_of_rabbitmq_clients_work() {
     GROUND.run_among_others(async |stand: &RabbitStand| {
-        let stand = stand.by(Way::Queues);
+        let stand = stand.by(Routing::Queues);
         let options = [
             ("heartbeat", "30"),
             ("connection_timeout", "20000"),

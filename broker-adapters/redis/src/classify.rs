@@ -48,7 +48,7 @@ pub(crate) fn is_unsupported(error: &ServerError) -> bool {
 }
 
 /// The server's error text.
-pub(crate) fn said(error: &ServerError) -> String {
+pub(crate) fn error_text(error: &ServerError) -> String {
     format!("{} {}", error.code(), error.details().unwrap_or_default())
         .trim_end()
         .to_owned()

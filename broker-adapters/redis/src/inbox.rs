@@ -15,7 +15,7 @@ use tokio::sync::{RwLock, RwLockReadGuard};
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::classify::{Extent, extent, extent_of, said};
+use crate::classify::{Extent, error_text, extent, extent_of};
 use crate::dead::dead_letter;
 use crate::masters::Masters;
 use crate::options::{Options, RedisAddress};
@@ -123,7 +123,7 @@ impl RedisMarks {
             Err(Refused::Lost(problem)) => return Err(away(problem)),
             Err(Refused::By(error)) => error,
         };
-        let (extent, text) = (extent(&error), said(&error));
+        let (extent, text) = (extent(&error), error_text(&error));
         match extent {
             Extent::Server => server.give_up(&text),
             Extent::Moved => masters.may_have_changed(true),
@@ -147,7 +147,7 @@ impl RedisMarks {
     /// one.
     async fn masters(&self) -> Result<RwLockReadGuard<'_, Masters>, InboxError> {
         let known = RwLockReadGuard::try_map(self.masters.read().await, |known| {
-            known.as_ref().filter(|masters| !masters.are_over())
+            known.as_ref().filter(|masters| !masters.need_lookup())
         });
         if let Ok(known) = known {
             return Ok(known);

@@ -18,7 +18,7 @@ use outbox_core::{
 use redis::{Pipeline, ServerError, Value};
 use tokio::sync::Mutex;
 
-use crate::classify::{Extent, extent, said};
+use crate::classify::{Extent, error_text, extent};
 use crate::entry::{PREFIX, added};
 use crate::masters::Masters;
 use crate::options::{Deployment, Options};
@@ -102,7 +102,7 @@ impl RedisBroker {
         let stored: Vec<_> = stored.collect();
         let problems: BTreeMap<_, _> = join_all(stored).await.into_iter().flatten().collect();
         if !problems.is_empty() {
-            self.take_back(masters, batch, answer, &problems);
+            self.retract_unconfirmed(masters, batch, answer, &problems);
         }
     }
 
@@ -141,7 +141,7 @@ impl RedisBroker {
 
     /// Retracts the outcomes of messages on a server with a problem, and of the later ones with
     /// their keys.
-    fn take_back(
+    fn retract_unconfirmed(
         &self,
         masters: &Masters,
         batch: &Batch,
@@ -189,7 +189,7 @@ fn server_for<'m>(
 }
 
 fn rejected(masters: &Masters, server: &Server, error: &ServerError) -> Result<Outcome, Stopped> {
-    let (extent, text) = (extent(error), said(error));
+    let (extent, text) = (extent(error), error_text(error));
     let class = match extent {
         Extent::Server => {
             server.give_up(&text);

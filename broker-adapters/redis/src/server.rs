@@ -25,7 +25,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use uuid::Uuid;
 
-use crate::classify::{is_unsupported, said};
+use crate::classify::{error_text, is_unsupported};
 use crate::options::Confirmation;
 use crate::progress::Progress;
 
@@ -66,7 +66,7 @@ impl Refused {
     pub fn text(&self) -> String {
         match self {
             Self::Lost(problem) => problem.clone(),
-            Self::By(error) => said(error),
+            Self::By(error) => error_text(error),
         }
     }
 }
@@ -113,10 +113,10 @@ impl Server {
                 "{}: {}. Hint: put user:password@ or :password@ before the servers in the address; \
                  for sentinels, set the `sentinel_password` option",
                 self.address,
-                said(&error).trim_end_matches('.')
+                error_text(&error).trim_end_matches('.')
             )),
             Err(Refused::By(error)) if error.code() == "LOADING" => {
-                Err(format!("{}: {}", self.address, said(&error)))
+                Err(format!("{}: {}", self.address, error_text(&error)))
             }
             // A permission error also proves that the login succeeded.
             Ok(_) | Err(Refused::By(_)) => Ok(()),
@@ -258,7 +258,7 @@ impl Server {
             }
             Ok(other) => return unconfirmed(format!("unexpected response {other:?}"), true),
             Err(Refused::By(error)) if is_unsupported(&error) => {
-                return unconfirmed(said(&error), true);
+                return unconfirmed(error_text(&error), true);
             }
             Err(refused) => {
                 // It may have become a replica.
@@ -347,7 +347,7 @@ mod tests {
     #[test]
     fn a_setting_that_nobody_tells_is_not_said_to_be_wrong() {
         let asked = |fsync| Confirmation { replicas: 0, fsync };
-        for (kept, synced, policy, fsync, said) in [
+        for (kept, synced, policy, fsync, error_text) in [
             (
                 Some("yes"),
                 Some("always"),
@@ -368,8 +368,8 @@ mod tests {
             ),
         ] {
             let warnings = forgetting(kept, synced, policy, asked(fsync));
-            assert_eq!(warnings.len(), said.len(), "{warnings:?}");
-            for (warning, part) in warnings.iter().zip(said) {
+            assert_eq!(warnings.len(), error_text.len(), "{warnings:?}");
+            for (warning, part) in warnings.iter().zip(error_text) {
                 assert!(warning.contains(part), "{warning}");
             }
         }

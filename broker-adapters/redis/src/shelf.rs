@@ -16,7 +16,7 @@ use outbox_core::{Absence, Pending, Record, SourceError, TopicPartition, decode_
 use redis::{Cmd, Value, cmd, from_redis_value};
 use tokio::sync::Mutex;
 
-use crate::classify::{Extent, extent, said};
+use crate::classify::{Extent, error_text, extent};
 use crate::entry::opened;
 use crate::masters::Masters;
 use crate::options::Options;
@@ -227,7 +227,9 @@ impl Servers {
         let answers = join_all(commands.map(|command| server.ask(command))).await;
         let answers: Result<Vec<Value>, Refused> = answers.into_iter().collect();
         let answers = match answers {
-            Err(Refused::By(error)) if said(&error).contains("no such key") => return Ok(None),
+            Err(Refused::By(error)) if error_text(&error).contains("no such key") => {
+                return Ok(None);
+            }
             answers => answers.map_err(|refused| {
                 masters.may_have_changed(true);
                 failed(stream, &refused)

@@ -394,7 +394,7 @@ async fn first_stored(url: &str, stream: &str) -> DateTime<Utc> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_looks_sees_every_entry_and_since_when_a_stream_is_whole() {
+async fn a_scan_returns_every_entry_and_since_when_a_stream_is_complete() {
     let server = servers::start().expect("Redis starts");
     let (adapter, url) = (&outbox_redis::ADAPTER, server.url());
     let topics = ["orders", "refunds", "returns"];
@@ -431,7 +431,7 @@ async fn who_looks_sees_every_entry_and_since_when_a_stream_is_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_cannot_look_is_told_why() {
+async fn a_failed_scan_reports_its_cause() {
     let mut server = servers::start().expect("Redis starts");
     let url = server.url().to_owned();
     tell(&url, "SET taken 1").await;
@@ -460,7 +460,7 @@ async fn who_cannot_look_is_told_why() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_looks_into_a_cluster_asks_each_master_for_its_streams() {
+async fn a_cluster_scan_asks_each_master_for_its_streams() {
     let cluster = servers::cluster().expect("six nodes start");
     let url = cluster.url().replace("redis://", "redis+cluster://");
     let topics = ["orders", "refunds", "a", "b", "c", "d"];

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use uuid::Uuid;
 
-use crate::classify::{Blame, Refusal, done};
+use crate::classify::{Refusal, Scope, done};
 use crate::grpc::{Call, Connection, Fault, Unanswered};
 use crate::options::Options;
 use crate::proto::{
@@ -107,7 +107,7 @@ impl Client {
         };
         let answer: Answer = self.ask("Heartbeat", &sign_of_life).await?;
         match done(answer.status) {
-            Err(refusal) if refusal.blame == Blame::Everybody => Err(refusal),
+            Err(refusal) if refusal.scope == Scope::AllMessages => Err(refusal),
             _ => Ok(()),
         }
     }

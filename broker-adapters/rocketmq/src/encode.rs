@@ -36,7 +36,7 @@ const DIGEST_BYTES: usize = 16;
 const NAMESPACE: Uuid = Uuid::from_u128(0x7b0d_94e1_2f35_5c6a_8e42_b1d7_09fa_63c8);
 
 /// `message` for `topic`, in order within its key or not.
-pub fn letter(
+pub fn wire_message(
     message: &Pending,
     topic: Option<Resource>,
     format: MessageFormat,
@@ -201,13 +201,13 @@ mod tests {
                 headers: Some(Arc::new(own.clone())),
                 ..pending(1, "orders", Some("clé"))
             };
-            let letter = letter(&message, None, MessageFormat::Binary, true);
-            let properties = &letter.user_properties;
+            let wire_message = wire_message(&message, None, MessageFormat::Binary, true);
+            let properties = &wire_message.user_properties;
             assert_eq!(properties["tenant"], "7");
             let taken = |text: &String| !text.is_empty() && !text.contains(char::is_control);
             assert!(properties.values().all(taken), "{properties:?}");
-            assert!(!letter.body.is_empty() && !properties.contains_key("KEYS"));
-            let opened = opened(letter, "orders");
+            assert!(!wire_message.body.is_empty() && !properties.contains_key("KEYS"));
+            let opened = opened(wire_message, "orders");
             assert_eq!((&opened.payload[..], &opened.headers), (payload, &own));
             assert_eq!(opened.key.as_deref(), Some("clé"));
         }

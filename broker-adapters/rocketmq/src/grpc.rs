@@ -92,9 +92,9 @@ impl Connection {
         last: bool,
     ) -> Result<Call, Unanswered> {
         let mut requests = self.requests.clone().ready().await?;
-        let (answer, mut said) = requests.send_request(request, false)?;
-        said.send_data(framed(message)?, last)?;
-        let (head, heard) = answer.await?.into_parts();
+        let (answer, mut send_stream) = requests.send_request(request, false)?;
+        send_stream.send_data(framed(message)?, last)?;
+        let (head, recv_stream) = answer.await?.into_parts();
         if head.status != StatusCode::OK {
             let is_too_large = head.status == StatusCode::PAYLOAD_TOO_LARGE;
             return Err(Unanswered {
@@ -112,8 +112,8 @@ impl Connection {
         // A response without a body has its status in the headers.
         ended(&head.headers)?;
         Ok(Call {
-            _said: said,
-            heard,
+            _send_stream: send_stream,
+            recv_stream,
             unread: BytesMut::new(),
         })
     }
@@ -121,8 +121,8 @@ impl Connection {
 
 /// One call, whose response is read message by message.
 pub struct Call {
-    _said: SendStream<Bytes>,
-    heard: RecvStream,
+    _send_stream: SendStream<Bytes>,
+    recv_stream: RecvStream,
     unread: BytesMut,
 }
 
@@ -133,14 +133,16 @@ impl Call {
             if let Some(message) = unframed(&mut self.unread) {
                 return Ok(Some(M::decode(message)?));
             }
-            match self.heard.data().await {
+            match self.recv_stream.data().await {
                 Some(part) => {
                     let part = part?;
-                    self.heard.flow_control().release_capacity(part.len())?;
+                    self.recv_stream
+                        .flow_control()
+                        .release_capacity(part.len())?;
                     self.unread.extend_from_slice(&part);
                 }
                 None => {
-                    ended(&self.heard.trailers().await?.unwrap_or_default())?;
+                    ended(&self.recv_stream.trailers().await?.unwrap_or_default())?;
                     return Ok(None);
                 }
             }

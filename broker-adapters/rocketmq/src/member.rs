@@ -27,7 +27,7 @@ pub const BATCH: usize = 32;
 /// How long a received message stays invisible without an extension.
 pub const HIDDEN: Duration = Duration::from_secs(30);
 /// The heartbeat interval.
-const SAID_EVERY: Duration = Duration::from_secs(10);
+const EXTEND_INTERVAL: Duration = Duration::from_secs(10);
 
 /// One of a consumer group, for one topic.
 pub struct Member {
@@ -77,10 +77,10 @@ impl Member {
     pub async fn register(&self) -> Result<Registration, SourceError> {
         let client = Client::connect(&self.options, self.tls.as_ref()).await;
         let client = Arc::new(client.map_err(SourceError::Outage)?);
-        let said = self.introduction(&client);
+        let introduction = self.introduction(&client);
         let answered = timeout(ANSWERED_WITHIN, async {
             let mut call = client
-                .begin("Telemetry", &said, ANSWERED_WITHIN, false)
+                .begin("Telemetry", &introduction, ANSWERED_WITHIN, false)
                 .await?;
             let answer: Option<TelemetryCommand> = call.next().await?;
             Ok::<_, Unanswered>((call, answer.unwrap_or_default()))
@@ -167,7 +167,7 @@ impl Member {
     /// Periodically sends a heartbeat, and extends the held messages' invisibility.
     pub async fn keep(&self) {
         loop {
-            tokio::time::sleep(SAID_EVERY).await;
+            tokio::time::sleep(EXTEND_INTERVAL).await;
             let Ok(client) = self.client() else {
                 continue;
             };
@@ -177,7 +177,7 @@ impl Member {
             };
             // The receiving side reports any error.
             let _: Result<Answer, _> = client.ask("Heartbeat", &sign_of_life).await;
-            self.hide(&client, SAID_EVERY, HIDDEN).await;
+            self.hide(&client, EXTEND_INTERVAL, HIDDEN).await;
         }
     }
 

@@ -13,9 +13,9 @@ use tokio::sync::OnceCell;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use crate::classify::{Blame, Refusal};
+use crate::classify::{Refusal, Scope};
 use crate::client::{ANSWERED_WITHIN, Client, silent};
-use crate::encode::letter;
+use crate::encode::wire_message;
 use crate::options::Options;
 use crate::proto::{FIFO, MessageQueue, NORMAL};
 
@@ -28,12 +28,12 @@ pub struct RocketBroker {
     tls: Option<TlsConnector>,
     client: tokio::sync::Mutex<Option<Client>>,
     /// The type of each topic, looked up on first use.
-    takes: Mutex<HashMap<String, Arc<OnceCell<Takes>>>>,
+    topic_type: Mutex<HashMap<String, Arc<OnceCell<TopicType>>>>,
 }
 
 /// Which messages a topic takes.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Takes {
+enum TopicType {
     /// FIFO messages, each with its group.
     InOrder,
     /// Unordered messages.
@@ -42,7 +42,7 @@ enum Takes {
     Others,
 }
 
-impl Takes {
+impl TopicType {
     /// A topic of before RocketMQ 5 has no type, and takes everything.
     fn of(queues: &[MessageQueue]) -> Self {
         let types = queues.first().map(|queue| &*queue.accept_message_types);
@@ -76,7 +76,7 @@ impl RocketBroker {
             options,
             tls,
             client: tokio::sync::Mutex::default(),
-            takes: Mutex::default(),
+            topic_type: Mutex::default(),
         }
     }
 
@@ -97,13 +97,13 @@ impl RocketBroker {
         let within = deadline::for_bytes(ANSWERED_WITHIN, message.size());
         let sent = timeout(within, sending).await;
         let sent = sent.unwrap_or_else(|_| Err(silent(within).into()));
-        let Err(Refusal { blame, text }) = sent else {
+        let Err(Refusal { scope, text }) = sent else {
             return Ok(Outcome::Sent { duplicate: false });
         };
-        match blame {
-            Blame::Everybody => Err(Stopped::Outage(text)),
-            Blame::Message(class) => failed(class, text),
-            Blame::Topic => {
+        match scope {
+            Scope::AllMessages => Err(Stopped::Outage(text)),
+            Scope::Message(class) => failed(class, text),
+            Scope::Topic => {
                 // The topic's type may have changed.
                 self.known().remove(&topic);
                 failed(Class::Outage, text)
@@ -118,28 +118,31 @@ impl RocketBroker {
         topic: &str,
         ordered: bool,
     ) -> Result<(), Refusal> {
-        let takes = self.known().entry(topic.to_owned()).or_default().clone();
-        let takes = takes.get_or_try_init(|| find(client, topic)).await?;
-        if let Some(objection) = takes.objection(ordered && message.key.is_some()) {
+        let topic_type = self.known().entry(topic.to_owned()).or_default().clone();
+        let topic_type = topic_type.get_or_try_init(|| find(client, topic)).await?;
+        if let Some(objection) = topic_type.objection(ordered && message.key.is_some()) {
             return Err(objected(topic, objection));
         }
         let (resource, format) = (client.resource(topic), self.options.format);
-        let letter = letter(message, resource, format, *takes == Takes::InOrder);
-        client.send(letter).await
+        let wire_message =
+            wire_message(message, resource, format, *topic_type == TopicType::InOrder);
+        client.send(wire_message).await
     }
 
-    fn known(&self) -> std::sync::MutexGuard<'_, HashMap<String, Arc<OnceCell<Takes>>>> {
-        self.takes.lock().unwrap_or_else(PoisonError::into_inner)
+    fn known(&self) -> std::sync::MutexGuard<'_, HashMap<String, Arc<OnceCell<TopicType>>>> {
+        self.topic_type
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-async fn find(client: &Client, topic: &str) -> Result<Takes, Refusal> {
-    Ok(Takes::of(&client.queues(topic).await?))
+async fn find(client: &Client, topic: &str) -> Result<TopicType, Refusal> {
+    Ok(TopicType::of(&client.queues(topic).await?))
 }
 
 fn objected(topic: &str, objection: &str) -> Refusal {
     Refusal {
-        blame: Blame::Topic,
+        scope: Scope::Topic,
         text: format!("RocketMQ topic {topic:?} {objection}"),
     }
 }
@@ -158,9 +161,9 @@ impl Broker for RocketBroker {
         let client = Client::connect(&self.options, self.tls.as_ref()).await;
         let client = client.map_err(CheckError::Unavailable)?;
         for topic in &self.options.known_topics {
-            let found = find(&client, topic).await.and_then(|takes| {
+            let found = find(&client, topic).await.and_then(|topic_type| {
                 // Whether the destination wants order is not known here.
-                let objection = takes.objection(false);
+                let objection = topic_type.objection(false);
                 objection.map_or(Ok(()), |objection| Err(objected(topic, objection)))
             });
             found.map_err(|refusal| {

@@ -30,7 +30,7 @@ use crate::proto::{
 /// seconds.
 const WAITS: Duration = Duration::from_secs(10);
 /// The interval between checks for new brokers of the topic.
-const LOOK_EVERY: Duration = Duration::from_secs(30);
+const ROUTE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// What a group has not read yet of one topic.
 pub struct RocketQueue {
@@ -47,7 +47,7 @@ type Answered = (String, Result<Vec<Message>, Refusal>);
 struct Reading {
     registration: Registration,
     brokers: BTreeSet<String>,
-    looked: Instant,
+    refreshed_at: Instant,
     questions: FuturesUnordered<BoxFuture<'static, Answered>>,
     /// Received, but not yet returned to the consumer.
     received: VecDeque<Delivery<u64>>,
@@ -69,11 +69,11 @@ impl Reading {
         let mut reading = Self {
             registration: member.register().await?,
             brokers: BTreeSet::new(),
-            looked: Instant::now(),
+            refreshed_at: Instant::now(),
             questions: FuturesUnordered::new(),
             received: VecDeque::new(),
         };
-        let queues = reading.look(member).await?;
+        let queues = reading.refresh_route(member).await?;
         let keeps_order = |queue: &MessageQueue| queue.accept_message_types == [FIFO];
         if queues.iter().any(keeps_order) && !reading.registration.in_order {
             let (topic, group) = (&member.topic, &member.group);
@@ -87,7 +87,7 @@ impl Reading {
     }
 
     /// Finds the topic's brokers, and asks those that were not asked yet.
-    async fn look(&mut self, member: &Member) -> Result<Vec<MessageQueue>, SourceError> {
+    async fn refresh_route(&mut self, member: &Member) -> Result<Vec<MessageQueue>, SourceError> {
         let queues = self.registration.client.queues(&member.topic).await;
         let queues = queues.map_err(|refusal| member.outage(refusal))?;
         let brokers = queues.iter().filter_map(|queue| queue.broker.as_ref());
@@ -105,7 +105,7 @@ impl Reading {
             self.ask(member, broker.clone());
         }
         self.brokers = names;
-        self.looked = Instant::now();
+        self.refreshed_at = Instant::now();
         Ok(queues)
     }
 
@@ -134,8 +134,8 @@ impl Reading {
     /// Waits for messages, or for as long as a broker waits for them.
     async fn next(&mut self, member: &Member) -> Result<(), SourceError> {
         // Do this before holding new messages, which an error here would drop.
-        if self.looked.elapsed() > LOOK_EVERY {
-            self.look(member).await?;
+        if self.refreshed_at.elapsed() > ROUTE_INTERVAL {
+            self.refresh_route(member).await?;
         }
         let Some((broker, received)) = self.questions.next().await else {
             let text = format!("no broker has the topic {:?}", member.topic);

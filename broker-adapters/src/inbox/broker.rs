@@ -49,7 +49,7 @@ struct Part {
 }
 
 /// Why a part was not appended.
-enum Hitch {
+enum PartError {
     Full,
     Busy(String),
     Stopped(Stopped),
@@ -99,7 +99,7 @@ impl InboxBroker {
         queue.map_err(|error| AppendError::Unavailable(error.to_string()))
     }
 
-    async fn append(&self, fence: &Fence, records: &[AppendRecord]) -> Result<(), Hitch> {
+    async fn append(&self, fence: &Fence, records: &[AppendRecord]) -> Result<(), PartError> {
         let append = async {
             let queue = self.queue().await?;
             queue.append(&self.url.consumer, fence, records).await
@@ -107,10 +107,10 @@ impl InboxBroker {
         let limit = deadline::for_bytes(TIMEOUT, records.iter().map(size).sum());
         Err(match within(limit, append).await {
             Ok(Appended::All) => return Ok(()),
-            Ok(Appended::Fenced { newer }) => Hitch::Stopped(Stopped::Fenced { newer }),
-            Ok(_) => Hitch::Full,
-            Err(error @ AppendError::Busy(_)) => Hitch::Busy(self.explained(&error)),
-            Err(error) => Hitch::Stopped(Stopped::Outage(self.explained(&error))),
+            Ok(Appended::Fenced { newer }) => PartError::Stopped(Stopped::Fenced { newer }),
+            Ok(_) => PartError::Full,
+            Err(error @ AppendError::Busy(_)) => PartError::Busy(self.explained(&error)),
+            Err(error) => PartError::Stopped(Stopped::Outage(self.explained(&error))),
         })
     }
 
@@ -120,9 +120,10 @@ impl InboxBroker {
         fence: &Fence,
         records: &[AppendRecord],
         until: Instant,
-    ) -> Result<(), Hitch> {
+    ) -> Result<(), PartError> {
         let (mut pause, mut result) = (POLL_MIN, self.append(fence, records).await);
-        while matches!(result, Err(Hitch::Full | Hitch::Busy(_))) && Instant::now() + pause < until
+        while matches!(result, Err(PartError::Full | PartError::Busy(_)))
+            && Instant::now() + pause < until
         {
             sleep(pause).await;
             pause = POLL_MAX.min(pause * 2);
@@ -239,15 +240,15 @@ impl Broker for InboxBroker {
             let has_passed = appended.is_ok();
             match appended {
                 Ok(()) => outcomes.extend(part.outcomes),
-                Err(Hitch::Full) => self.log_full(),
-                Err(Hitch::Busy(text)) => {
+                Err(PartError::Full) => self.log_full(),
+                Err(PartError::Busy(text)) => {
                     // A lock is no message's fault, but one that lasts must be reported.
                     let before = part.outcomes.into_iter();
                     outcomes.extend(before.take_while(|o| !matches!(o, Outcome::Sent { .. })));
                     let class = Class::Outage;
                     outcomes.push(Outcome::Failed(Failure { class, text }));
                 }
-                Err(Hitch::Stopped(why)) => stopped = Some(why),
+                Err(PartError::Stopped(why)) => stopped = Some(why),
             }
             if !has_passed || Instant::now() >= until {
                 break;

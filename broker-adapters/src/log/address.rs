@@ -55,12 +55,12 @@ pub static ADAPTER: Adapter = Adapter {
 
 #[derive(Clone, Debug)]
 struct LogAddress {
-    place: Place,
+    place: Location,
     options: LogBrokerOptions,
 }
 
 #[derive(Clone, Debug)]
-enum Place {
+enum Location {
     Folder(PathBuf),
     Server(ClientOptions),
 }
@@ -71,10 +71,10 @@ impl LogAddress {
             [] if address.path().is_empty() => {
                 return Err(address.error("missing directory. Hint: use log:./path"));
             }
-            [] => Place::Folder(address.path().into()),
-            _ => Place::Server(client(address)?),
+            [] => Location::Folder(address.path().into()),
+            _ => Location::Server(client(address)?),
         };
-        if let (Place::Folder(_), Some(option)) = (&place, of_servers_only(address)) {
+        if let (Location::Folder(_), Some(option)) = (&place, of_servers_only(address)) {
             let text = format!("{option} requires a broker address. Hint: use log://host:port");
             return Err(address.error(text));
         }
@@ -140,8 +140,8 @@ impl Endpoint for LogAddress {
     async fn broker(&self) -> Result<Arc<dyn Broker>, ConnectError> {
         let options = self.options.clone();
         Ok(Arc::new(match &self.place {
-            Place::Folder(path) => LogBroker::with_options(open(path).await?, options),
-            Place::Server(client) => LogBroker::remote(client.clone(), options),
+            Location::Folder(path) => LogBroker::with_options(open(path).await?, options),
+            Location::Server(client) => LogBroker::remote(client.clone(), options),
         }))
     }
 
@@ -152,21 +152,21 @@ impl Endpoint for LogAddress {
 
     async fn source(&self, group: &str) -> Result<Arc<dyn Source>, ConnectError> {
         Ok(match &self.place {
-            Place::Folder(path) => Arc::new(LogSource::new(open(path).await?)),
-            Place::Server(client) => Arc::new(RemoteLogSource::new(client.clone(), group)),
+            Location::Folder(path) => Arc::new(LogSource::new(open(path).await?)),
+            Location::Server(client) => Arc::new(RemoteLogSource::new(client.clone(), group)),
         })
     }
 
     /// Another process may have the directory open, so this reads a snapshot.
     async fn held(&self) -> Result<Arc<dyn Source>, ConnectError> {
         let path = match &self.place {
-            Place::Folder(path) => path.clone(),
-            Place::Server(client) => return Ok(Arc::new(HeldLog::there(client))),
+            Location::Folder(path) => path.clone(),
+            Location::Server(client) => return Ok(Arc::new(HeldLog::remote(client))),
         };
         let seen = tokio::task::spawn_blocking(move || Log::view(path)).await;
         let log = seen.map_err(|error| ConnectError::Local(Box::new(error)))?;
         let log = log.map_err(|error| ConnectError::Local(Box::new(error)))?;
-        Ok(Arc::new(HeldLog::here(log)))
+        Ok(Arc::new(HeldLog::local(log)))
     }
 }
 
@@ -177,7 +177,7 @@ impl Endpoint for LogAddress {
 /// When the address cannot be used.
 pub fn served(address: &Address) -> Result<Option<ClientOptions>, AddressError> {
     Ok(match of_a_log(address)? {
-        Some(Place::Server(client)) => Some(client),
+        Some(Location::Server(client)) => Some(client),
         _ => None,
     })
 }
@@ -189,12 +189,12 @@ pub fn served(address: &Address) -> Result<Option<ClientOptions>, AddressError> 
 /// When the address cannot be used.
 pub fn folder(address: &Address) -> Result<Option<PathBuf>, AddressError> {
     Ok(match of_a_log(address)? {
-        Some(Place::Folder(path)) => Some(path),
+        Some(Location::Folder(path)) => Some(path),
         _ => None,
     })
 }
 
-fn of_a_log(address: &Address) -> Result<Option<Place>, AddressError> {
+fn of_a_log(address: &Address) -> Result<Option<Location>, AddressError> {
     match ADAPTER.schemes.contains(&address.scheme()) {
         true => Ok(Some(LogAddress::of(address)?.place)),
         false => Ok(None),
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broker_that_wants_to_know_who_it_is_is_told_and_not_in_the_clear() {
+    fn a_required_login_is_sent_and_not_in_the_clear() {
         let client = client("log://shop:s%40cret@broker:9093?ca=./ca.pem");
         let login = client.login.expect("a login");
         assert_eq!((&*login.user, &*login.password), ("shop", "s@cret"));

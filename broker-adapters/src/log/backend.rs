@@ -18,11 +18,11 @@ const TOPICS_TTL: Duration = Duration::from_secs(60);
 
 /// The bundled log, wherever it is.
 #[derive(Debug)]
-pub(super) enum Home {
+pub(super) enum Backend {
     /// Opened by this process.
-    Here(Arc<Log>),
+    Local(Arc<Log>),
     /// Served by a broker.
-    There(Box<Remote>),
+    Remote(Box<Remote>),
 }
 
 /// The result of an append.
@@ -44,10 +44,10 @@ pub(super) enum Stored {
     Forbidden { topic: Arc<str> },
 }
 
-impl Home {
+impl Backend {
     /// A log that is reached through `client`.
-    pub fn there(client: Client) -> Self {
-        Self::There(Box::new(Remote {
+    pub fn remote(client: Client) -> Self {
+        Self::Remote(Box::new(Remote {
             client,
             topics: Mutex::default(),
             full: Mutex::default(),
@@ -56,7 +56,7 @@ impl Home {
 
     /// Whether it could be published to.
     pub async fn check(&self) -> Result<(), CheckError> {
-        let Self::There(remote) = self else {
+        let Self::Remote(remote) = self else {
             return Ok(());
         };
         let checked = remote.client.check_publishes().await;
@@ -75,7 +75,7 @@ impl Home {
         destination: &str,
     ) -> Result<Result<u32, Failure>, Stopped> {
         match self {
-            Self::Here(log) => {
+            Self::Local(log) => {
                 let options = TopicOptions {
                     partitions,
                     made_for: Some(format!("destination {destination:?}").into()),
@@ -92,14 +92,14 @@ impl Home {
                     Err(error) => Ok(Err(permanent(error.to_string()))),
                 }
             }
-            Self::There(remote) => remote.topic(name, partitions, destination).await,
+            Self::Remote(remote) => remote.topic(name, partitions, destination).await,
         }
     }
 
     /// Appends records that carry a publication.
     pub async fn append(&self, append: Append) -> Result<Stored, Stopped> {
         match self {
-            Self::Here(log) => match log.append(append).await {
+            Self::Local(log) => match log.append(append).await {
                 Ok(appended) => Ok(Stored::New {
                     buffer: appended.buffer,
                     first_offsets: appended.first_offsets,
@@ -120,16 +120,16 @@ impl Home {
                 Err(AppendError::Forked { seq, .. }) => Err(Stopped::Forked { seq }),
                 Err(error) => Err(outage(&error)),
             },
-            Self::There(remote) => remote.append(append).await,
+            Self::Remote(remote) => remote.append(append).await,
         }
     }
 
     /// Most bytes of one append.
     pub fn append_bytes_max(&self) -> usize {
         match self {
-            Self::Here(log) => log.append_bytes_max().min(limits::PUBLICATION_BYTES_MAX),
+            Self::Local(log) => log.append_bytes_max().min(limits::PUBLICATION_BYTES_MAX),
             // The broker's log has WAL files of the default size, which take the largest append.
-            Self::There(_) => limits::PUBLICATION_BYTES_MAX,
+            Self::Remote(_) => limits::PUBLICATION_BYTES_MAX,
         }
     }
 }

@@ -14,7 +14,7 @@ use outbox_core::{
 use outbox_log_broker::batch::{BatchEncoder, RecordFields, record_bytes};
 use outbox_log_broker::{Append, Log, Publication, Sequence, Slice, TopicOptions, limits};
 
-use super::backend::{Home, Stored, passing, permanent};
+use super::backend::{Backend, Stored, passing, permanent};
 use super::headers::HeaderWriter;
 use super::records::content;
 
@@ -57,7 +57,7 @@ const BATCH_OVERHEAD_BYTES: usize = 1024;
 /// together to one partition for each batch, in turn.
 #[derive(Debug)]
 pub struct LogBroker {
-    home: Home,
+    backend: Backend,
     options: LogBrokerOptions,
     /// The round-robin counter for messages without a key.
     turn: AtomicU32,
@@ -73,17 +73,17 @@ impl LogBroker {
 
     /// A broker on an open log.
     pub fn with_options(log: Arc<Log>, options: LogBrokerOptions) -> Self {
-        Self::at(Home::Here(log), options)
+        Self::at(Backend::Local(log), options)
     }
 
     /// The log that a broker serves over the network. It connects when it is first used.
     pub fn remote(client: ClientOptions, options: LogBrokerOptions) -> Self {
-        Self::at(Home::there(Client::new(client)), options)
+        Self::at(Backend::remote(Client::new(client)), options)
     }
 
-    fn at(home: Home, options: LogBrokerOptions) -> Self {
+    fn at(backend: Backend, options: LogBrokerOptions) -> Self {
         Self {
-            home,
+            backend,
             options,
             turn: AtomicU32::new(0),
             buffers: Mutex::default(),
@@ -119,7 +119,7 @@ impl LogBroker {
                 continue;
             }
             let partitions = self
-                .home
+                .backend
                 .topic(
                     &message.topic,
                     self.options.partitions,
@@ -174,7 +174,7 @@ impl LogBroker {
                 (self.watermarks().end(&name), name)
             };
             let floors: Vec<_> = append.slices.iter().map(floor).collect();
-            match self.home.append(append).await? {
+            match self.backend.append(append).await? {
                 Stored::New {
                     buffer,
                     first_offsets,
@@ -361,7 +361,7 @@ impl LogBroker {
 
     /// Estimated bytes at which an append is sent off.
     fn append_bytes(&self) -> usize {
-        let max = self.home.append_bytes_max();
+        let max = self.backend.append_bytes_max();
         max - max / APPEND_MARGIN
     }
 
@@ -387,7 +387,7 @@ impl Broker for LogBroker {
     }
 
     async fn check(&self) -> Result<(), CheckError> {
-        self.home.check().await
+        self.backend.check().await
     }
 
     async fn publish(&self, batch: &Batch) -> Answer {
@@ -410,9 +410,9 @@ impl Broker for LogBroker {
     }
 
     fn local_log(&self) -> Option<uuid::Uuid> {
-        match &self.home {
-            Home::Here(log) => Some(log.id()),
-            Home::There(_) => None,
+        match &self.backend {
+            Backend::Local(log) => Some(log.id()),
+            Backend::Remote(_) => None,
         }
     }
 }

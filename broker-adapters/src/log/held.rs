@@ -10,7 +10,7 @@ use outbox_broker_kit::{Holdings, Retention, partition, seek_time, with_clock_sk
 use outbox_core::{Absence, Pending, Source, SourceError, Stretch, TopicPartition, TopicPattern};
 use outbox_log_broker::{Cleanup, Log, TopicOptions};
 
-use super::{LogSource, Onlooker};
+use super::{LogSource, ReadOnlySource};
 
 /// The bytes of one read of the records before a seek's result.
 const PROBE_BYTES: usize = 64 * 1024;
@@ -18,27 +18,27 @@ const PROBE_BYTES: usize = 64 * 1024;
 /// A source that only reads.
 pub(super) struct HeldLog {
     source: Box<dyn Source>,
-    place: Place,
+    place: Location,
     since: OnceLock<DateTime<Utc>>,
     topics: Mutex<HashMap<Arc<str>, Holdings>>,
 }
 
-enum Place {
-    Here(Arc<Log>),
-    There(Box<(ClientOptions, Client)>),
+enum Location {
+    Local(Arc<Log>),
+    Remote(Box<(ClientOptions, Client)>),
 }
 
 impl HeldLog {
-    pub fn here(log: Arc<Log>) -> Self {
-        Self::new(Box::new(LogSource::new(log.clone())), Place::Here(log))
+    pub fn local(log: Arc<Log>) -> Self {
+        Self::new(Box::new(LogSource::new(log.clone())), Location::Local(log))
     }
 
-    pub fn there(options: &ClientOptions) -> Self {
-        let place = Place::There(Box::new((options.clone(), Client::new(options.clone()))));
-        Self::new(Box::new(Onlooker::new(options.clone())), place)
+    pub fn remote(options: &ClientOptions) -> Self {
+        let place = Location::Remote(Box::new((options.clone(), Client::new(options.clone()))));
+        Self::new(Box::new(ReadOnlySource::new(options.clone())), place)
     }
 
-    fn new(source: Box<dyn Source>, place: Place) -> Self {
+    fn new(source: Box<dyn Source>, place: Location) -> Self {
         Self {
             source,
             place,
@@ -75,12 +75,12 @@ impl HeldLog {
     }
 }
 
-impl Place {
+impl Location {
     /// Returns `None` if the user may not read the topic's settings.
     async fn retention(&self, topic: &str) -> Option<Retention> {
         match self {
-            Self::Here(log) => log.topic(topic).as_ref().map(retention),
-            Self::There(remote) => {
+            Self::Local(log) => log.topic(topic).as_ref().map(retention),
+            Self::Remote(remote) => {
                 let mut admin = Admin::connect(&remote.0).await.ok()?;
                 let settings = admin.describe_topic(topic).await.ok()?.configs;
                 let named = |name: &str| settings.iter().find(|setting| setting.name == name);
@@ -94,7 +94,7 @@ impl Place {
         let (topic, partition) = (of.topic.clone(), u32::try_from(of.partition).ok()?);
         let time = time.timestamp_millis();
         match self {
-            Self::Here(log) => {
+            Self::Local(log) => {
                 let log = log.clone();
                 let seek = move || {
                     let (_, end) = log.offsets(&topic, partition).ok()?;
@@ -103,7 +103,7 @@ impl Place {
                 };
                 tokio::task::spawn_blocking(seek).await.ok()?
             }
-            Self::There(remote) => {
+            Self::Remote(remote) => {
                 let end = remote.1.offsets(&topic, partition).await.ok()??.end;
                 let found = remote.1.offset_at_time(&topic, partition, time).await;
                 Some(found.ok()?.unwrap_or(end))

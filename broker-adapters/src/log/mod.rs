@@ -15,6 +15,6 @@ pub(crate) mod url;
 pub use address::{ADAPTER, folder, served};
 pub use broker::{LogBroker, LogBrokerOptions};
 pub use open::open_log;
-use remote::Onlooker;
+use remote::ReadOnlySource;
 pub use remote::{Drain, DrainError, DrainPlan, DrainStep, RemoteLogSource};
 pub use source::LogSource;

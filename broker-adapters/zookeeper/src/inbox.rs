@@ -9,9 +9,9 @@ use uuid::Uuid;
 use zookeeper_client::{Client, CreateMode, Error, MultiWriteError};
 
 use crate::dead_letter::letter;
-use crate::paths::{Places, days, first_day};
+use crate::paths::{NodePaths, days, first_day};
 use crate::prune::remove_old;
-use crate::session::{Session, is_away};
+use crate::session::{Session, is_transient};
 
 /// Remembers in ZooKeeper which messages a consumer has applied. Its address is
 /// `zookeeper://user:password@a,b,c/folder`, the folder being `/outbox` unless it names one.
@@ -26,7 +26,7 @@ pub struct ZookeeperMarks(Session);
 /// A claim on a message: an ephemeral node.
 pub struct ZookeeperClaim {
     id: Uuid,
-    places: Places,
+    paths: NodePaths,
     client: Client,
 }
 
@@ -47,19 +47,19 @@ impl Marks for ZookeeperMarks {
         times: Times,
     ) -> Result<Claimed<ZookeeperClaim>, InboxError> {
         let client = self.0.client(times.claimed_for).await?;
-        let places = Places::new(&self.0.folder, consumer);
-        let path = places.claim(id);
+        let paths = NodePaths::new(&self.0.folder, consumer);
+        let path = paths.claim(id);
         let node = self.0.node(CreateMode::Ephemeral);
         let claimed = client.create(&path, &[], &node);
         let looks = days(Utc::now().date_naive(), times.kept_for)
-            .map(|day| client.check_stat(&places.mark(day, id)))
+            .map(|day| client.check_stat(&paths.mark(day, id)))
             .collect::<Vec<_>>();
         let (claimed, marks) = join(claimed, try_join_all(looks)).await;
         let applied = marks.map(|marks| marks.iter().any(Option::is_some));
         let error = match (claimed, applied) {
             (Ok(_), applied) => {
                 let client = client.clone();
-                let claim = ZookeeperClaim { id, places, client };
+                let claim = ZookeeperClaim { id, paths, client };
                 if applied == Ok(false) {
                     return Ok(Claimed::Ours(claim));
                 }
@@ -73,7 +73,7 @@ impl Marks for ZookeeperMarks {
             (Err(Error::NodeExists), Ok(false)) => return Ok(Claimed::Others),
             (Err(Error::NoNode), Ok(false)) => {
                 let folder = self.0.node(CreateMode::Persistent);
-                match client.mkdir(&places.claims(), &folder).await {
+                match client.mkdir(&paths.claims(), &folder).await {
                     // The next poll can claim it.
                     Ok(()) => return Ok(Claimed::Others),
                     Err(error) => error,
@@ -86,15 +86,15 @@ impl Marks for ZookeeperMarks {
 
     async fn give_back(&self, claim: ZookeeperClaim) {
         // If the delete fails, the session ends, and the claim with it.
-        let path = claim.places.claim(claim.id);
+        let path = claim.paths.claim(claim.id);
         let _ = claim.client.delete(&path, None).await;
     }
 
     /// Replaces the claim with a mark, atomically.
     async fn mark(&self, claim: &ZookeeperClaim, times: Times) -> Result<(), InboxError> {
         let client = self.0.client(times.claimed_for).await?;
-        let (places, today) = (&claim.places, Utc::now().date_naive());
-        let (path, claimed) = (places.mark(today, claim.id), places.claim(claim.id));
+        let (paths, today) = (&claim.paths, Utc::now().date_naive());
+        let (path, claimed) = (paths.mark(today, claim.id), paths.claim(claim.id));
         let node = self.0.node(CreateMode::Persistent);
         let mut stands = true;
         loop {
@@ -118,11 +118,11 @@ impl Marks for ZookeeperMarks {
                 Err(MultiWriteError::OperationFailed {
                     index: 0,
                     source: Error::NoNode,
-                }) => match client.mkdir(&places.shard(today, claim.id), &node).await {
+                }) => match client.mkdir(&paths.shard(today, claim.id), &node).await {
                     Ok(()) => {
                         // Once for each folder of a day is often enough.
                         let first = first_day(today, times.kept_for);
-                        tokio::spawn(remove_old(client.clone(), places.clone(), first));
+                        tokio::spawn(remove_old(client.clone(), paths.clone(), first));
                         continue;
                     }
                     Err(error) => error,
@@ -143,7 +143,7 @@ impl Marks for ZookeeperMarks {
 
     async fn bury(&self, dead: &Buried, times: Times) -> Result<(), InboxError> {
         let client = self.0.client(times.claimed_for).await?;
-        let folder = Places::new(&self.0.folder, &dead.consumer).dead();
+        let folder = NodePaths::new(&self.0.folder, &dead.consumer).dead();
         let path = format!("{folder}/letter-");
         let kept = async {
             let node = self.0.node(CreateMode::Persistent);
@@ -158,6 +158,6 @@ impl Marks for ZookeeperMarks {
     }
 
     fn is_outage(error: &(dyn std::error::Error + 'static)) -> bool {
-        error.downcast_ref::<Error>().is_some_and(is_away)
+        error.downcast_ref::<Error>().is_some_and(is_transient)
     }
 }

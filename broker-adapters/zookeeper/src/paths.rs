@@ -18,9 +18,9 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The nodes of one consumer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Places(String);
+pub struct NodePaths(String);
 
-impl Places {
+impl NodePaths {
     /// Those of `consumer` below `folder`.
     pub fn new(folder: &str, consumer: &str) -> Self {
         Self(format!("{folder}/{consumer}"))

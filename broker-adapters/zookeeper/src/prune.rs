@@ -4,15 +4,15 @@ use chrono::NaiveDate;
 use futures_util::future::try_join_all;
 use zookeeper_client::{Client, Error};
 
-use crate::paths::Places;
+use crate::paths::NodePaths;
 
 /// Marks that are removed at a time.
 const AT_ONCE: usize = 100;
 
 /// Removes the days before `first`. Other processes may do so concurrently, and the next run finds
 /// any leftovers.
-pub async fn remove_old(client: Client, places: Places, first: NaiveDate) {
-    let days = places.days();
+pub async fn remove_old(client: Client, paths: NodePaths, first: NaiveDate) {
+    let days = paths.days();
     let is_old = |day: &String| day.parse::<NaiveDate>().is_ok_and(|day| day < first);
     let removed = async {
         for day in children(&client, &days)

@@ -78,7 +78,7 @@ impl Session {
 
     /// What `error` means, which `client` gave for what was done to `path`.
     pub async fn failed(&self, client: &Client, path: &str, error: Error) -> InboxError {
-        if !is_away(&error) {
+        if !is_transient(&error) {
             let cure = match error {
                 Error::NoAuth => ": the nodes belong to another user",
                 _ => "",
@@ -106,7 +106,7 @@ impl Session {
 
 /// Whether a retry may succeed: true unless the server rejected the request. A broken connection
 /// appears as many different errors.
-pub fn is_away(error: &Error) -> bool {
+pub fn is_transient(error: &Error) -> bool {
     !matches!(
         error,
         Error::NoAuth

@@ -15,7 +15,7 @@ use crate::{Adapter, Address};
 /// Over three times the longest expected wait, even if the server is unavailable.
 const ENOUGH: Duration = Duration::from_secs(60);
 /// The allowed clock skew in the time from which a target is reported complete.
-const CLOCKS_APART: TimeDelta = TimeDelta::seconds(10);
+const CLOCK_SKEW: TimeDelta = TimeDelta::seconds(10);
 
 /// The last of the messages that are published, or left out.
 const LAST: Seq = 4_000;
@@ -158,7 +158,7 @@ impl Seen {
     pub fn expect_whole_since(&self, topic: &str, time: Option<DateTime<Utc>>) {
         let since = self.log.held_since(topic);
         let is_right = match (since, time) {
-            (Some(since), Some(time)) => (time..=time + CLOCKS_APART).contains(&since),
+            (Some(since), Some(time)) => (time..=time + CLOCK_SKEW).contains(&since),
             (since, time) => since == time,
         };
         assert!(

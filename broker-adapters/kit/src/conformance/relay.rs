@@ -16,7 +16,7 @@ use crate::testing::batch;
 /// Messages of a batch.
 const PAGE: usize = 500;
 /// An adapter starts no new request after this long.
-const PATIENCE: Duration = Duration::from_secs(4);
+const BATCH_TIMEOUT: Duration = Duration::from_secs(4);
 /// Extra time to detect an unresponsive server. Some adapters give a queue seven seconds, and the
 /// machine may be busy.
 const RECOGNISED_WITHIN: Duration = Duration::from_secs(20);
@@ -146,12 +146,15 @@ impl Relay {
         let _publishing = self.publishing.lock().await;
         let batch = Batch {
             last_seq,
-            patience: PATIENCE,
+            patience: BATCH_TIMEOUT,
             ..batch(&self.destination, self.epoch, messages)
         };
         // An adapter's deadlines grow with the size of a message, so this one does too.
         let largest = batch.messages.iter().map(Pending::size).max();
-        let limit = for_bytes(PATIENCE + RECOGNISED_WITHIN, largest.unwrap_or_default());
+        let limit = for_bytes(
+            BATCH_TIMEOUT + RECOGNISED_WITHIN,
+            largest.unwrap_or_default(),
+        );
         let answer = timeout(limit, self.broker.publish(&batch)).await;
         let answer = answer.unwrap_or_else(|_| panic!("publish did not return within {limit:?}"));
         assert_eq!(

@@ -9,7 +9,7 @@ use crate::stand::{PubsubStand, topic};
 
 /// The network resets, one consumer dies and another one stops in order.
 #[test]
-fn each_message_is_applied_once_and_in_order_whoever_fails() {
+fn each_message_is_applied_once_and_in_order_despite_failures() {
     const COUNT: usize = 2_000;
     GROUND.run_alone(async |stand: &PubsubStand| {
         stand.create_for_consumers("consumed").await;

@@ -24,12 +24,12 @@ const EMAIL: &str = "relay@shop.iam.gserviceaccount.com";
 #[derive(Clone)]
 pub struct Google {
     pub token_uri: String,
-    state: Arc<Mutex<Given>>,
+    state: Arc<Mutex<TokenState>>,
 }
 
 /// The mock's settings and request count.
 #[derive(Default)]
-pub struct Given {
+pub struct TokenState {
     /// The refresh token that a user must have.
     pub password: String,
     /// Tokens, in their order; the last one again and again.
@@ -41,7 +41,7 @@ pub struct Given {
 }
 
 impl Google {
-    pub async fn start(given: Given) -> Self {
+    pub async fn start(given: TokenState) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("it listens");
         let google = Self {
@@ -54,7 +54,7 @@ impl Google {
         google
     }
 
-    pub fn given(&self) -> MutexGuard<'_, Given> {
+    pub fn given(&self) -> MutexGuard<'_, TokenState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

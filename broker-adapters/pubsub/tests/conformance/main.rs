@@ -7,7 +7,7 @@ mod stand;
 use std::path::Path;
 use std::sync::Arc;
 
-use google::{Given, Google};
+use google::{Google, TokenState};
 use outbox_broker_kit::conformance::{PASSWORD, Relay, Stand, judge};
 use outbox_broker_kit::testing::{batch, pending};
 use outbox_core::{Broker, Class, Headers, Outcome, Pending, Stopped};
@@ -161,10 +161,10 @@ fn a_service_account_signs_for_its_tokens_and_renews_them_before_their_end() {
     GROUND.run_among_others(async |stand: &PubsubStand| {
         stand.create("tokens").await;
         for (seconds, expected) in [(3_600, 1), (225, 3)] {
-            let google = Google::start(Given {
+            let google = Google::start(TokenState {
                 tokens: vec![format!("ya29.{PASSWORD}")],
                 seconds,
-                ..Given::default()
+                ..TokenState::default()
             });
             let google = google.await;
             let account = google.account(stand.folder.path());
@@ -184,7 +184,7 @@ fn a_service_account_signs_for_its_tokens_and_renews_them_before_their_end() {
 fn a_token_that_is_refused_is_replaced_and_one_that_cannot_be_renewed_is_used_to_its_end() {
     GROUND.run_among_others(async |stand: &PubsubStand| {
         stand.create("replaced").await;
-        let google = Google::start(Given {
+        let google = Google::start(TokenState {
             password: "right".to_owned(),
             tokens: vec!["revoked".to_owned(), format!("ya29.{PASSWORD}")],
             seconds: 224,

@@ -18,7 +18,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::block_in_place;
 use tokio_rustls::TlsAcceptor;
 
-use crate::google::{Given, Google};
+use crate::google::{Google, TokenState};
 
 pub struct PubsubStand {
     pub google: Google,
@@ -67,7 +67,7 @@ impl Stand for PubsubStand {
         pubsub::accept_tokens(&server, &[&token]).expect("written");
         let proxy = Proxy::start().await;
         proxy.lead_to(server.address().parse().expect("an address"));
-        let google = Google::start(Given {
+        let google = Google::start(TokenState {
             password: PASSWORD.to_owned(),
             tokens: vec![token],
             seconds: 3_600,

@@ -15,7 +15,7 @@ use outbox_rabbitmq::ADAPTER;
 use tokio_util::sync::CancellationToken;
 
 use crate::GROUND;
-use crate::stand::{EVENTS, RabbitStand, Way};
+use crate::stand::{EVENTS, RabbitStand, Routing};
 
 fn message(topic: &str, seq: i64, headers: &[(&str, &str)], expires_in: TimeDelta) -> Pending {
     let headers = headers
@@ -126,7 +126,7 @@ fn consumer_sees_foreign_properties_tombstones_and_binary_keys() {
 #[test]
 fn raw_consumer_gets_the_id_and_the_routing_key_as_topic() {
     GROUND.run_among_others(async |stand: &RabbitStand| {
-        let stand = stand.by(Way::Topics);
+        let stand = stand.by(Routing::Topics);
         let queue = created(&stand, "billing").await;
         let (_connection, channel) = stand.channel().await;
         let (name, exchange, topic) = (queue.as_str().into(), EVENTS.into(), "raw.placed");

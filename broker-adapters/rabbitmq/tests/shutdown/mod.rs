@@ -8,13 +8,13 @@ use outbox_broker_kit::testing::pending;
 use tokio_util::sync::CancellationToken;
 
 use crate::GROUND;
-use crate::stand::{RabbitStand, Way};
+use crate::stand::{RabbitStand, Routing};
 
 #[test]
 fn quorum_queue_keeps_no_message_that_was_applied_just_before_the_stop() {
     const COUNT: u16 = 900;
     GROUND.run_among_others(async |stand: &RabbitStand| {
-        let (stand, queue) = (stand.by(Way::Queues), "applied-before-the-stop");
+        let (stand, queue) = (stand.by(Routing::Queues), "applied-before-the-stop");
         let (_connection, channel) = stand.channel().await;
         let waiting = async || {
             let durable = QueueDeclareOptions {

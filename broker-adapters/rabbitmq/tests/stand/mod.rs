@@ -22,12 +22,12 @@ use tokio::time::timeout;
 /// Longer than any stored message takes to arrive.
 const ENOUGH: Duration = Duration::from_secs(30);
 
-/// The exchange of [`Way::Topics`].
+/// The exchange of [`Routing::Topics`].
 pub const EVENTS: &str = "events";
 
 /// How messages come to the queue that has their topic's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Way {
+pub enum Routing {
     /// By an exchange of the same name.
     Exchanges,
     /// By the default exchange.
@@ -39,7 +39,7 @@ pub enum Way {
 /// One server, which can be used with each kind of routing.
 #[derive(Clone)]
 pub struct RabbitStand {
-    way: Way,
+    routing: Routing,
     running: Arc<Running>,
 }
 
@@ -52,9 +52,9 @@ struct Running {
 
 impl RabbitStand {
     /// The same server with another kind of routing.
-    pub fn by(&self, way: Way) -> Self {
+    pub fn by(&self, routing: Routing) -> Self {
         Self {
-            way,
+            routing,
             running: self.running.clone(),
         }
     }
@@ -85,10 +85,10 @@ impl RabbitStand {
         };
         let declared = channel.queue_declare(queue.clone(), durable, arguments);
         declared.await.expect("a queue");
-        let (exchange, kind): (ShortString, _) = match self.way {
-            Way::Exchanges => (topic.into(), ExchangeKind::Direct),
-            Way::Queues => return,
-            Way::Topics => (EVENTS.into(), ExchangeKind::Topic),
+        let (exchange, kind): (ShortString, _) = match self.routing {
+            Routing::Exchanges => (topic.into(), ExchangeKind::Direct),
+            Routing::Queues => return,
+            Routing::Topics => (EVENTS.into(), ExchangeKind::Topic),
         };
         let durable = ExchangeDeclareOptions {
             durable: true,
@@ -136,7 +136,7 @@ impl Stand for RabbitStand {
             certificates,
         };
         Self {
-            way: Way::Exchanges,
+            routing: Routing::Exchanges,
             running: Arc::new(running),
         }
     }
@@ -154,10 +154,10 @@ impl Stand for RabbitStand {
     }
 
     fn address(&self, password: &str) -> Address {
-        let options = match self.way {
-            Way::Exchanges => "?exchange={topic}".to_owned(),
-            Way::Queues => String::new(),
-            Way::Topics => format!("?exchange={EVENTS}"),
+        let options = match self.routing {
+            Routing::Exchanges => "?exchange={topic}".to_owned(),
+            Routing::Queues => String::new(),
+            Routing::Topics => format!("?exchange={EVENTS}"),
         };
         let proxy = self.proxy().address();
         let address = format!("amqp://{USER}:{password}@{proxy}{options}");
@@ -195,9 +195,9 @@ impl Stand for RabbitStand {
 
     async fn spoil(&self, topic: &str, refusal: Refusal) {
         let all_but = format!("^(?!{topic}$)");
-        match (refusal, self.way) {
+        match (refusal, self.routing) {
             (Refusal::Missing, _) => {}
-            (Refusal::Forbidden, Way::Topics) => {
+            (Refusal::Forbidden, Routing::Topics) => {
                 self.ctl_async(&["set_topic_permissions", USER, EVENTS, &all_but, ".*"])
                     .await;
             }
@@ -215,9 +215,9 @@ impl Stand for RabbitStand {
     }
 
     async fn mend(&self, topic: &str, refusal: Refusal) {
-        match (refusal, self.way) {
+        match (refusal, self.routing) {
             (Refusal::Missing, _) => self.create(topic).await,
-            (Refusal::Forbidden, Way::Topics) => {
+            (Refusal::Forbidden, Routing::Topics) => {
                 self.ctl_async(&["clear_topic_permissions", USER, EVENTS])
                     .await
             }

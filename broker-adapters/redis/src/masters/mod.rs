@@ -38,7 +38,7 @@ pub(crate) struct Masters {
     replicas: Vec<OnceLock<Vec<Witness>>>,
     /// A server of the cluster with a newer view. The next lookup asks it first.
     newer_view: OnceLock<String>,
-    looked: Instant,
+    looked_up_at: Instant,
     cost: Duration,
     /// Another server may have a stream by now.
     is_stale: AtomicBool,
@@ -53,7 +53,7 @@ impl Masters {
     ) -> Result<&'a Self, String> {
         let found = match known.take() {
             // With no connection left, the batch would fail without having been tried.
-            Some(known) if !known.are_over() && known.expect_any().is_ok() => known,
+            Some(known) if !known.need_lookup() && known.expect_any().is_ok() => known,
             over => {
                 let seed = over.and_then(|over| over.newer_view.into_inner());
                 Self::look_up_from(options, seed).await?
@@ -98,7 +98,7 @@ impl Masters {
             topology,
             sentinels,
             newer_view: OnceLock::new(),
-            looked: Instant::now(),
+            looked_up_at: Instant::now(),
             cost: began.elapsed(),
             is_stale: AtomicBool::new(false),
         };
@@ -109,17 +109,17 @@ impl Masters {
     /// # Errors
     /// If no master is connected, with the first one's error.
     pub fn expect_any(&self) -> Result<(), String> {
-        match self.servers.iter().any(|server| there(server).is_ok()) {
+        match self.servers.iter().any(|server| connected(server).is_ok()) {
             true => Ok(()),
-            false => there(&self.servers[0]).map(drop),
+            false => connected(&self.servers[0]).map(drop),
         }
     }
 
     /// Whether an error has made a new lookup due.
-    pub fn are_over(&self) -> bool {
+    pub fn need_lookup(&self) -> bool {
         let is_stale = self.is_stale.load(Ordering::Relaxed);
-        let is_stale = is_stale || self.servers.iter().any(|server| there(server).is_err());
-        is_stale && self.looked.elapsed() >= self.cost.max(LOOKED_UP_EVERY)
+        let is_stale = is_stale || self.servers.iter().any(|server| connected(server).is_err());
+        is_stale && self.looked_up_at.elapsed() >= self.cost.max(LOOKED_UP_EVERY)
     }
 
     pub fn may_have_changed(&self, changed: bool) {
@@ -131,7 +131,7 @@ impl Masters {
     /// # Errors
     /// When it is unavailable.
     pub fn of(&self, stream: &str) -> Result<&Server, String> {
-        there(&self.servers[self.number_of(stream)])
+        connected(&self.servers[self.number_of(stream)])
     }
 
     /// The index of the server that has `stream`.
@@ -196,7 +196,10 @@ impl Masters {
         // One replica that disagrees is enough.
         let mut verdict = views.min_by_key(|(_, agrees)| *agrees);
         if verdict.is_none() {
-            let others = self.servers.iter().filter_map(|server| there(server).ok());
+            let others = self
+                .servers
+                .iter()
+                .filter_map(|server| connected(server).ok());
             let others = others.filter(|other| other.address != shard.master);
             let others: Vec<_> = others.take(OTHER_MASTERS_MAX).collect();
             let responses =
@@ -210,7 +213,7 @@ impl Masters {
             Some((_, true)) => Ok(()),
             None if self.servers.len() == 1 && replicas.is_empty() => Ok(()),
             None => {
-                self.may_have_changed(self.looked.elapsed() > UNCONFIRMED_FOR);
+                self.may_have_changed(self.looked_up_at.elapsed() > UNCONFIRMED_FOR);
                 Err(format!(
                     "{}: no other server confirms that it is still a master",
                     shard.master
@@ -240,7 +243,7 @@ impl Masters {
     }
 }
 
-fn there(server: &Result<Server, String>) -> Result<&Server, String> {
+fn connected(server: &Result<Server, String>) -> Result<&Server, String> {
     let server = server.as_ref().map_err(Clone::clone)?;
     server.problem().map_or(Ok(server), Err)
 }

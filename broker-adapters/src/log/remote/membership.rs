@@ -33,7 +33,7 @@ const LEAVE_MAX: Duration = Duration::from_secs(1);
 
 /// This process's state in the group.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Standing {
+pub(super) struct MemberState {
     /// Its identity, while it is a member.
     pub member: Option<Member>,
     /// How many assignments there have been.
@@ -47,7 +47,7 @@ pub(super) struct Standing {
 
 /// The handle of the task. Dropping it leaves the group.
 pub(super) struct Membership {
-    standing: watch::Receiver<Standing>,
+    state: watch::Receiver<MemberState>,
     patterns: Arc<Mutex<Vec<TopicPattern>>>,
     stop: CancellationToken,
     left: watch::Receiver<bool>,
@@ -56,7 +56,7 @@ pub(super) struct Membership {
 impl Membership {
     /// Joins `group` for the topics that `patterns` cover. To be called in a runtime of tokio.
     pub fn start(options: ClientOptions, group: String, patterns: Vec<TopicPattern>) -> Self {
-        let (sender, standing) = watch::channel(Standing::default());
+        let (sender, state) = watch::channel(MemberState::default());
         let (leaving, left) = watch::channel(false);
         let stop = CancellationToken::new();
         let patterns = Arc::new(Mutex::new(patterns));
@@ -64,7 +64,7 @@ impl Membership {
             client: Client::new(options),
             group,
             patterns: patterns.clone(),
-            standing: sender,
+            state: sender,
         };
         let token = stop.clone();
         tokio::spawn(async move {
@@ -73,7 +73,7 @@ impl Membership {
             let _ = leaving.send(true);
         });
         Self {
-            standing,
+            state,
             patterns,
             stop,
             left,
@@ -89,15 +89,15 @@ impl Membership {
     }
 
     /// What is known, once there has been an assignment or a failure.
-    pub async fn first(&self) -> Standing {
-        let mut standing = self.standing.clone();
-        let known = standing.wait_for(|s| s.member.is_some() || s.problem.is_some());
+    pub async fn first(&self) -> MemberState {
+        let mut state = self.state.clone();
+        let known = state.wait_for(|s| s.member.is_some() || s.problem.is_some());
         known.await.map(|s| s.clone()).unwrap_or_default()
     }
 
     /// Subscribes to later changes.
-    pub fn watch(&self) -> watch::Receiver<Standing> {
-        self.standing.clone()
+    pub fn watch(&self) -> watch::Receiver<MemberState> {
+        self.state.clone()
     }
 
     /// Leaves the group, and waits until the broker knows.
@@ -119,7 +119,7 @@ struct Task {
     client: Client,
     group: String,
     patterns: Arc<Mutex<Vec<TopicPattern>>>,
-    standing: watch::Sender<Standing>,
+    state: watch::Sender<MemberState>,
 }
 
 /// Why a generation ended for this member.
@@ -137,7 +137,7 @@ impl Task {
             () = stop.cancelled() => {}
             () = self.stay() => {}
         }
-        let member = self.standing.borrow().member.clone();
+        let member = self.state.borrow().member.clone();
         if let Some(member) = member {
             match timeout(LEAVE_MAX, self.client.leave(&member)).await {
                 Ok(Ok(())) => tracing::debug!(group = self.group, "left the group"),
@@ -179,7 +179,7 @@ impl Task {
 
     fn failed(&self, error: &ClientError) {
         tracing::debug!(group = self.group, %error, "cannot join the group");
-        self.standing
+        self.state
             .send_modify(|s| s.problem = Some(error.to_string()));
     }
 
@@ -228,11 +228,11 @@ impl Task {
             partitions = assignment.partitions.len(),
             "partitions were assigned"
         );
-        self.standing.send_modify(|s| s.assign(assignment));
+        self.state.send_modify(|s| s.assign(assignment));
     }
 }
 
-impl Standing {
+impl MemberState {
     fn assign(&mut self, assignment: Assignment) {
         let Assignment { member, partitions } = assignment;
         // In a generation that this member was no part of, others may have read on.
@@ -256,7 +256,7 @@ impl Standing {
 mod tests {
     use super::*;
 
-    fn assign(standing: &mut Standing, generation: i32, partitions: &[u32]) -> Vec<(i32, u64)> {
+    fn assign(state: &mut MemberState, generation: i32, partitions: &[u32]) -> Vec<(i32, u64)> {
         let member = Member {
             group: "billing".to_owned(),
             id: "me".to_owned(),
@@ -264,18 +264,18 @@ mod tests {
             generation,
         };
         let partitions = partitions.iter().map(|&p| ("t".into(), p)).collect();
-        standing.assign(Assignment { member, partitions });
-        let own = standing.partitions.iter();
+        state.assign(Assignment { member, partitions });
+        let own = state.partitions.iter();
         own.map(|(of, &since)| (of.partition, since)).collect()
     }
 
     #[test]
     fn a_partition_that_went_and_came_back_is_not_the_one_it_was() {
-        let mut standing = Standing::default();
-        assert_eq!(assign(&mut standing, 1, &[0, 1]), [(0, 1), (1, 1)]);
-        assert_eq!(assign(&mut standing, 2, &[1, 2]), [(1, 1), (2, 2)]);
-        assert_eq!(assign(&mut standing, 3, &[0, 1]), [(0, 3), (1, 1)]);
+        let mut state = MemberState::default();
+        assert_eq!(assign(&mut state, 1, &[0, 1]), [(0, 1), (1, 1)]);
+        assert_eq!(assign(&mut state, 2, &[1, 2]), [(1, 1), (2, 2)]);
+        assert_eq!(assign(&mut state, 3, &[0, 1]), [(0, 3), (1, 1)]);
         // Generation 4 was without this member.
-        assert_eq!(assign(&mut standing, 5, &[0, 1]), [(0, 4), (1, 4)]);
+        assert_eq!(assign(&mut state, 5, &[0, 1]), [(0, 4), (1, 4)]);
     }
 }

@@ -8,12 +8,12 @@ use super::source::{RemoteLogSource, outage};
 
 /// Reads every partition from its first record on. It is in no group, and leaves nothing behind at
 /// the broker.
-pub struct Onlooker {
+pub struct ReadOnlySource {
     client: Client,
     source: RemoteLogSource,
 }
 
-impl Onlooker {
+impl ReadOnlySource {
     /// Connects when it is first used.
     pub fn new(options: ClientOptions) -> Self {
         Self {
@@ -24,7 +24,7 @@ impl Onlooker {
 }
 
 #[async_trait]
-impl Source for Onlooker {
+impl Source for ReadOnlySource {
     async fn partitions(
         &self,
         topics: &[TopicPattern],

@@ -94,16 +94,16 @@ impl Readahead {
 
     /// The partitions to fetch: all with an empty buffer. `first` leads, because a response always
     /// has room for its first partitions. Partitions at their end are included only in a long poll.
-    pub fn wishes(&self, first: Option<&TopicPartition>, poll: bool) -> Vec<FetchWish> {
+    pub fn requests(&self, first: Option<&TopicPartition>, poll: bool) -> Vec<FetchWish> {
         let due = |slot: &Slot| match &slot.fetched {
             None => true,
             Some(Fetched::End) => poll,
             Some(_) => false,
         };
         let due = self.slots.iter().filter(|(_, slot)| due(slot));
-        let (mut wishes, mut others) = (Vec::new(), Vec::new());
+        let (mut requests, mut others) = (Vec::new(), Vec::new());
         for (of, slot) in due {
-            let wish = FetchWish {
+            let request = FetchWish {
                 topic: of.topic.clone(),
                 topic_id: slot.topic_id,
                 partition: of.partition as u32,
@@ -111,22 +111,22 @@ impl Readahead {
                 bytes_max: slot.bytes_max,
             };
             match first == Some(of) {
-                true => wishes.push(wish),
-                false => others.push(wish),
+                true => requests.push(request),
+                false => others.push(request),
             }
         }
-        wishes.append(&mut others);
-        wishes
+        requests.append(&mut others);
+        requests
     }
 
     /// Stores a response, and returns how many partitions have something for the consumer.
     /// Partitions that did not fit are fetched again.
-    pub fn keep(&mut self, wishes: &[FetchWish], ranges: Vec<FetchedRange>) -> usize {
-        let asked: BTreeMap<(&str, u32), (Uuid, i64)> = wishes
+    pub fn keep(&mut self, requests: &[FetchWish], ranges: Vec<FetchedRange>) -> usize {
+        let asked: BTreeMap<(&str, u32), (Uuid, i64)> = requests
             .iter()
             .map(|w| ((&*w.topic, w.partition), (w.topic_id, w.offset)))
             .collect();
-        let mut news = 0;
+        let mut arrivals = 0;
         for range in ranges {
             let place = asked.get(&(&*range.topic, range.partition)).copied();
             let of = TopicPartition {
@@ -147,9 +147,9 @@ impl Readahead {
                 (0, false) => Some(Fetched::Batches(range.batches, range.aborted)),
                 (code, _) => Some(Fetched::Failed(code)),
             };
-            news += usize::from(!matches!(slot.fetched, None | Some(Fetched::End)));
+            arrivals += usize::from(!matches!(slot.fetched, None | Some(Fetched::End)));
         }
-        news
+        arrivals
     }
 
     /// Forgets every partition that is not among `assigned`.
@@ -205,14 +205,14 @@ mod tests {
         for partition in 0..3 {
             assert_eq!(ahead.take(&of(partition), 0, 10), None);
         }
-        let wishes = ahead.wishes(Some(&of(2)), false);
-        let asked: Vec<u32> = wishes.iter().map(|w| w.partition).collect();
+        let requests = ahead.requests(Some(&of(2)), false);
+        let asked: Vec<u32> = requests.iter().map(|w| w.partition).collect();
         assert_eq!(asked, [2, 0, 1]);
         let ranges = vec![range(2, b""), range(0, b"x"), range(1, b"")];
-        assert_eq!(ahead.keep(&wishes, ranges), 1);
-        assert!(ahead.wishes(None, false).is_empty());
+        assert_eq!(ahead.keep(&requests, ranges), 1);
+        assert!(ahead.requests(None, false).is_empty());
         let polled: Vec<u32> = ahead
-            .wishes(None, true)
+            .requests(None, true)
             .iter()
             .map(|w| w.partition)
             .collect();
@@ -225,14 +225,14 @@ mod tests {
     fn an_answer_for_an_offset_that_nobody_wants_any_more_is_dropped() {
         let mut ahead = reading(&[0]);
         ahead.take(&of(0), 0, 10);
-        let wishes = ahead.wishes(None, true);
+        let requests = ahead.requests(None, true);
         ahead.take(&of(0), 5, 10);
-        assert_eq!(ahead.keep(&wishes, vec![range(0, b"old")]), 0);
+        assert_eq!(ahead.keep(&requests, vec![range(0, b"old")]), 0);
         assert_eq!(ahead.take(&of(0), 5, 10), None);
         // The same holds for a response about the topic's predecessor, at the same offset.
-        let wishes = ahead.wishes(None, true);
+        let requests = ahead.requests(None, true);
         ahead.begin(&of(0), Uuid::max(), 5);
-        assert_eq!(ahead.keep(&wishes, vec![range(0, b"old")]), 0);
+        assert_eq!(ahead.keep(&requests, vec![range(0, b"old")]), 0);
     }
 
     #[test]
@@ -248,16 +248,16 @@ mod tests {
             ..range(0, b"")
         };
         for range in [starved, silent] {
-            let wishes = ahead.wishes(None, false);
-            assert_eq!(wishes.len(), 1, "it is asked for again");
-            assert_eq!(ahead.keep(&wishes, vec![range]), 0);
+            let requests = ahead.requests(None, false);
+            assert_eq!(requests.len(), 1, "it is asked for again");
+            assert_eq!(ahead.keep(&requests, vec![range]), 0);
             assert_eq!(ahead.take(&of(0), 7, 10), None);
         }
         let ended = FetchedRange {
             end: 7,
             ..range(0, b"")
         };
-        ahead.keep(&ahead.wishes(None, false), vec![ended]);
+        ahead.keep(&ahead.requests(None, false), vec![ended]);
         assert_eq!(ahead.take(&of(0), 7, 10), Some(Fetched::End));
     }
 
@@ -266,13 +266,13 @@ mod tests {
         let mut ahead = reading(&[7]);
         ahead.take(&of(0), 7, 10);
         ahead.advance(&of(0), 9);
-        assert_eq!(ahead.wishes(None, false)[0].offset, 9);
+        assert_eq!(ahead.requests(None, false)[0].offset, 9);
     }
 
     #[test]
     fn a_partition_that_is_another_members_is_forgotten() {
         let mut ahead = reading(&[0, 0]);
         ahead.retain(&[of(1)].into());
-        assert_eq!(ahead.wishes(None, true).len(), 1);
+        assert_eq!(ahead.requests(None, true).len(), 1);
     }
 }

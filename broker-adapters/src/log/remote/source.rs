@@ -15,7 +15,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use uuid::Uuid;
 
 use super::super::records::decode;
-use super::membership::{Membership, Standing};
+use super::membership::{MemberState, Membership};
 use super::readahead::{Fetched, ROUND_BYTES, Readahead};
 
 /// The longest wait of a long poll. A partition that is added during one waits at most this long
@@ -46,12 +46,12 @@ pub struct RemoteLogSource {
     /// The change count that [`Source::changed`] last reported.
     seen: AtomicU64,
     /// What [`Source::partitions`] last returned.
-    told: Mutex<Told>,
+    reported: Mutex<Reported>,
 }
 
 /// What the consumer knows of the assignments.
 #[derive(Default)]
-struct Told {
+struct Reported {
     /// The number of the last assignment that it received.
     assignment: u64,
     partitions: BTreeSet<TopicPartition>,
@@ -59,16 +59,16 @@ struct Told {
     more: bool,
 }
 
-impl Told {
+impl Reported {
     /// Returns the assigned partitions, except those that were revoked and reassigned since the
     /// last call. The consumer must drop those once, because another member may have advanced their
     /// offsets.
-    fn tell(&mut self, standing: Standing) -> BTreeSet<TopicPartition> {
-        let (last, assigned) = (self.assignment, standing.partitions.len());
-        let own = standing.partitions.into_iter();
+    fn report(&mut self, state: MemberState) -> BTreeSet<TopicPartition> {
+        let (last, assigned) = (self.assignment, state.partitions.len());
+        let own = state.partitions.into_iter();
         let own = own.filter(|(of, since)| *since <= last || !self.partitions.contains(of));
         self.partitions = own.map(|(of, _)| of).collect();
-        self.assignment = standing.assignments;
+        self.assignment = state.assignments;
         self.more = self.partitions.len() < assigned;
         self.partitions.clone()
     }
@@ -82,7 +82,7 @@ struct Reading {
     wanted: Notify,
     /// Counts arrivals of new records. It is not per partition, so records that stay buffered
     /// because the consumer is full do not count again.
-    news: watch::Sender<u64>,
+    arrivals: watch::Sender<u64>,
 }
 
 impl std::fmt::Debug for RemoteLogSource {
@@ -101,7 +101,7 @@ impl RemoteLogSource {
             client: Client::new(options.clone()),
             ahead: Mutex::default(),
             wanted: Notify::new(),
-            news: watch::Sender::new(0),
+            arrivals: watch::Sender::new(0),
         };
         Self {
             reading: Arc::new(reading),
@@ -110,7 +110,7 @@ impl RemoteLogSource {
             membership: OnceLock::new(),
             polling: OnceLock::new(),
             seen: AtomicU64::new(0),
-            told: Mutex::default(),
+            reported: Mutex::default(),
         }
     }
 
@@ -127,8 +127,8 @@ impl RemoteLogSource {
         });
     }
 
-    fn told(&self) -> MutexGuard<'_, Told> {
-        self.told.lock().unwrap_or_else(PoisonError::into_inner)
+    fn reported(&self) -> MutexGuard<'_, Reported> {
+        self.reported.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn failed(&self, of: &TopicPartition, offset: i64, code: i16) -> SourceError {
@@ -206,13 +206,13 @@ impl Source for RemoteLogSource {
         let start = || Membership::start(self.options.clone(), self.group.clone(), topics.to_vec());
         let membership = self.membership.get_or_init(start);
         membership.subscribe(topics);
-        let standing = membership.first().await;
+        let state = membership.first().await;
         // An assignment holds until there is another one, even if the broker is unavailable
         // meanwhile.
-        if let (None, Some(problem)) = (&standing.member, &standing.problem) {
+        if let (None, Some(problem)) = (&state.member, &state.problem) {
             return Err(SourceError::Outage(problem.clone()));
         }
-        let partitions = self.told().tell(standing);
+        let partitions = self.reported().report(state);
         self.reading.ahead().retain(&partitions);
         Ok(partitions.into_iter().collect())
     }
@@ -255,16 +255,16 @@ impl Source for RemoteLogSource {
     async fn changed(&self) {
         self.start_polling();
         self.reading.wanted.notify_one();
-        let mut news = self.reading.news.subscribe();
+        let mut arrivals = self.reading.arrivals.subscribe();
         let seen = self.seen.load(Ordering::Acquire);
         let reassigned = async {
             match self.membership.get().map(Membership::watch) {
-                Some(mut standing) => {
-                    let (told, more) = {
-                        let told = self.told();
-                        (told.assignment, told.more)
+                Some(mut state) => {
+                    let (reported, more) = {
+                        let reported = self.reported();
+                        (reported.assignment, reported.more)
                     };
-                    let other = standing.wait_for(|s| more || s.assignments != told);
+                    let other = state.wait_for(|s| more || s.assignments != reported);
                     // It fails when the membership has ended: then nothing changes any more.
                     if other.await.is_err() {
                         std::future::pending::<()>().await;
@@ -276,7 +276,7 @@ impl Source for RemoteLogSource {
         // Both only signal possible changes, so dropping either loses nothing: the change count
         // persists, and the partitions are polled regularly.
         tokio::select! {
-            now = news.wait_for(|&now| now > seen) => {
+            now = arrivals.wait_for(|&now| now > seen) => {
                 if let Ok(now) = now {
                     self.seen.fetch_max(*now, Ordering::AcqRel);
                 }
@@ -305,10 +305,10 @@ impl Source for RemoteLogSource {
                 "no partitions have been requested yet".to_owned(),
             ));
         };
-        let mut standing = membership.watch();
+        let mut state = membership.watch();
         let mut tries = 0;
         loop {
-            let now = standing.borrow_and_update().clone();
+            let now = state.borrow_and_update().clone();
             let own = self.own(next, &now.partitions);
             if own.is_empty() {
                 return Ok(());
@@ -318,7 +318,7 @@ impl Source for RemoteLogSource {
                 // The next assignment shows who owns the partitions.
                 Err(error) if error.is_rebalance() && tries < COMMIT_TRIES => {
                     tries += 1;
-                    let changed = timeout(REBALANCE_WAIT, standing.changed()).await;
+                    let changed = timeout(REBALANCE_WAIT, state.changed()).await;
                     if !matches!(changed, Ok(Ok(()))) {
                         return Err(outage(&error));
                     }
@@ -368,18 +368,18 @@ impl Reading {
         if held.is_some() {
             return Ok(held);
         }
-        let wishes = self.ahead().wishes(Some(from), false);
+        let requests = self.ahead().requests(Some(from), false);
         let ranges = self
             .client
-            .fetch(&wishes, ROUND_BYTES, Duration::ZERO)
+            .fetch(&requests, ROUND_BYTES, Duration::ZERO)
             .await;
         let mut ahead = self.ahead();
-        let news = ahead.keep(&wishes, ranges.map_err(|e| outage(&e))?);
+        let arrivals = ahead.keep(&requests, ranges.map_err(|e| outage(&e))?);
         let fetched = ahead.take(from, offset, bytes_max);
         // The consumer may already have read the other partitions in this round. Without a wake-up
         // it would not see their buffered records.
-        if news > usize::from(!matches!(fetched, None | Some(Fetched::End))) {
-            self.news.send_modify(|n| *n += 1);
+        if arrivals > usize::from(!matches!(fetched, None | Some(Fetched::End))) {
+            self.arrivals.send_modify(|n| *n += 1);
         }
         Ok(fetched)
     }
@@ -392,18 +392,18 @@ impl Reading {
     async fn poll(&self, client: &Client) {
         loop {
             self.wanted.notified().await;
-            let wishes = self.ahead().wishes(None, true);
+            let requests = self.ahead().requests(None, true);
             // If every partition has buffered data, there is nothing to wait for.
-            if !wishes.is_empty() {
-                self.poll_for(client, &wishes).await;
+            if !requests.is_empty() {
+                self.poll_for(client, &requests).await;
             }
         }
     }
 
-    async fn poll_for(&self, client: &Client, wishes: &[FetchWish]) {
-        match client.fetch(wishes, ROUND_BYTES, POLL_WAIT).await {
+    async fn poll_for(&self, client: &Client, requests: &[FetchWish]) {
+        match client.fetch(requests, ROUND_BYTES, POLL_WAIT).await {
             Ok(ranges) => {
-                if self.ahead().keep(wishes, ranges) == 0 {
+                if self.ahead().keep(requests, ranges) == 0 {
                     // The consumer is still waiting.
                     self.wanted.notify_one();
                     return;
@@ -412,7 +412,7 @@ impl Reading {
             // The consumer's next fetch reports the error.
             Err(_) => sleep(POLL_PAUSE).await,
         }
-        self.news.send_modify(|n| *n += 1);
+        self.arrivals.send_modify(|n| *n += 1);
     }
 }
 

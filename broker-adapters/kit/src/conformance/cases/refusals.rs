@@ -13,7 +13,7 @@ use crate::conformance::{PASSWORD, Refusal, Relay, Stand, judge};
 use crate::testing::batch;
 
 /// How long a broker may take to reject a login.
-const TOLD_WITHIN: Duration = Duration::from_secs(12);
+const REJECTED_WITHIN: Duration = Duration::from_secs(12);
 
 /// A thousand messages of twenty keys, with some in the middle that no server takes.
 pub async fn messages_of_a_key_keep_their_order<S: Stand>(stand: &S) {
@@ -151,13 +151,13 @@ async fn refusals<S: Stand>(stand: &S, address: &Address, topic: &str) -> [Strin
         .broker()
         .await
         .expect("it is not tried before it is used");
-    let checked = timeout(TOLD_WITHIN, broker.check()).await;
+    let checked = timeout(REJECTED_WITHIN, broker.check()).await;
     let error = checked
         .expect("it is told soon")
         .expect_err("nobody is let in");
     assert!(matches!(error, CheckError::Unavailable(_)), "{error:?}");
     let batch = batch("password", 1, messages(topic, 1, 1, 1));
-    let answer = timeout(TOLD_WITHIN + batch.patience, broker.publish(&batch)).await;
+    let answer = timeout(REJECTED_WITHIN + batch.patience, broker.publish(&batch)).await;
     let answer = answer.expect("it is told soon");
     let reason = match (&answer.stopped, &answer.outcomes[0]) {
         (Some(stopped), _) => stopped.to_string(),
@@ -176,7 +176,7 @@ pub async fn a_certificate_of_another_name_is_refused<S: Stand>(stand: &S) {
             .broker()
             .await
             .expect("it is not tried before it is used");
-        let checked = timeout(TOLD_WITHIN, broker.check())
+        let checked = timeout(REJECTED_WITHIN, broker.check())
             .await
             .expect("it is told soon");
         assert_eq!(checked.is_ok(), is_right, "{host}: {checked:?}");

@@ -418,7 +418,7 @@ pub enum AppendError {
 
 impl AppendError {
     /// Wraps a transient disk error ([`DiskError::may_pass`]).
-    pub(crate) fn passing(error: DiskError) -> Self {
+    pub(crate) fn transient(error: DiskError) -> Self {
         match error.is_out_of_files() {
             true => Self::OutOfFiles(error),
             false => Self::Full(error),

@@ -80,7 +80,7 @@ impl BatchHeader {
     }
 
     /// The size that a header declares, even if its other fields are invalid.
-    pub(crate) fn said_bytes(head: &[u8; HEADER_BYTES]) -> Option<usize> {
+    pub(crate) fn declared_bytes(head: &[u8; HEADER_BYTES]) -> Option<usize> {
         Self::read(head).ok().map(|header| header.bytes)
     }
 

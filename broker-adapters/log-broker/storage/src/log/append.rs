@@ -12,7 +12,7 @@ use crate::limits;
 use crate::log::{Log, PERMIT_BYTES, turns};
 use crate::tables::producer::ProducerBatch;
 use crate::tables::publisher::Publication;
-use crate::writer::{AppendRequest, Appended, Place, Request, Run};
+use crate::writer::{AppendRequest, Appended, QueuePermits, Request, Run};
 
 /// Batches to append. All of it is stored, or nothing.
 #[derive(Clone, Debug, Default)]
@@ -114,7 +114,7 @@ impl Log {
             publication: append.publication,
             user,
             reply,
-            place: Place {
+            place: QueuePermits {
                 permit,
                 turn,
                 share,
@@ -160,7 +160,7 @@ impl Log {
                 AppendError::Invalid("the slices are longer than the buffer".to_owned())
             })?;
             rest = tail;
-            let (limit, compacts) = self.takes(slice)?;
+            let (limit, compacts) = self.topic_rules(slice)?;
             runs.push(check_slice(slice, data, limit)?);
             if append.publication.is_some() {
                 check_records(slice, data, compacts)?;
@@ -181,11 +181,11 @@ impl Log {
     }
 
     /// The largest batch that the topic takes, and whether it is compacted.
-    fn takes(&self, slice: &Slice) -> Result<(u32, bool), AppendError> {
+    fn topic_rules(&self, slice: &Slice) -> Result<(u32, bool), AppendError> {
         let tables = self.shared.tables();
         let options = tables.topics.get(&slice.topic).map(|t| &t.options);
-        let takes = options.map(|o| (o.max_message_bytes, o.cleanup.compacts()));
-        takes.ok_or_else(|| AppendError::Unknown {
+        let topic_rules = options.map(|o| (o.max_message_bytes, o.cleanup.compacts()));
+        topic_rules.ok_or_else(|| AppendError::Unknown {
             topic: slice.topic.clone(),
             partition: slice.partition,
         })

@@ -25,13 +25,13 @@ use crate::compact::Compactor;
 use crate::limits;
 use crate::log::options::LogOptions;
 use crate::log::turns::Turns;
-use crate::recovery::view::{look, look_at_full, untouched};
+use crate::recovery::view::{open_view, open_view_on_full_disk, read_only};
 use crate::recovery::{check_format, recover};
 use crate::tables::Tables;
 use crate::tables::shared::Shared;
 use crate::wal::{Entry, Wal, WalFiles};
 use crate::writer::deadlines::Deadlines;
-use crate::writer::maintenance::{Keeper, KeeperOptions};
+use crate::writer::maintenance::{Maintenance, MaintenanceOptions};
 use crate::writer::{Request, Writer};
 
 /// The queue counts bytes in units of this, because a semaphore counts to 2³² at most.
@@ -42,7 +42,7 @@ const PERMIT_BYTES: usize = 1024;
 /// Everything that reads works on a damaged log and after a disk error too.
 pub struct Log {
     shared: Arc<Shared>,
-    keeper: Arc<Keeper>,
+    maintenance: Arc<Maintenance>,
     deadlines: Arc<Deadlines>,
     compactor: Arc<Compactor>,
     files: Arc<WalFiles>,
@@ -90,7 +90,7 @@ impl Log {
     /// As [`Log::open`].
     pub fn open_on(storage: Arc<dyn Storage>, options: LogOptions) -> Result<Arc<Self>, OpenError> {
         options.check()?;
-        let keeping = KeeperOptions::of(&options);
+        let keeping = MaintenanceOptions::of(&options);
         let timeout_max_ms = timeout_max_ms(&options);
         let layout = Layout { dir: options.dir };
         let dir = &layout.dir;
@@ -104,7 +104,7 @@ impl Log {
         })?;
         let recovered = match recover(&storage, &layout, options.wal_file_bytes) {
             Err(OpenError::Disk(full)) if full.is_full() => {
-                let shared = look_at_full(storage, layout, full)?;
+                let shared = open_view_on_full_disk(storage, layout, full)?;
                 return Self::start(Arc::new(shared), keeping, timeout_max_ms, Some(lock));
             }
             recovered => recovered?,
@@ -127,7 +127,7 @@ impl Log {
         }
         let storage = match recovered.damage {
             None => storage,
-            Some(_) => untouched(storage),
+            Some(_) => read_only(storage),
         };
         let shared = Shared::new(
             storage,
@@ -161,14 +161,15 @@ impl Log {
     ) -> Result<Arc<Self>, OpenError> {
         let layout = Layout { dir: dir.into() };
         let options = LogOptions::new(&layout.dir);
-        let (keeping, timeout_max_ms) = (KeeperOptions::of(&options), timeout_max_ms(&options));
-        let shared = look(storage, layout)?;
+        let (keeping, timeout_max_ms) =
+            (MaintenanceOptions::of(&options), timeout_max_ms(&options));
+        let shared = open_view(storage, layout)?;
         Self::start(Arc::new(shared), keeping, timeout_max_ms, None)
     }
 
     fn start(
         shared: Arc<Shared>,
-        keeping: KeeperOptions,
+        keeping: MaintenanceOptions,
         timeout_max_ms: u32,
         lock: Option<Box<dyn Send + Sync>>,
     ) -> Result<Arc<Self>, OpenError> {
@@ -182,7 +183,7 @@ impl Log {
             identity.wal_file_bytes,
         ));
         let position = shared.tables().position;
-        let keeper = Arc::new(Keeper::new(
+        let maintenance = Arc::new(Maintenance::new(
             shared.clone(),
             files.clone(),
             keeping,
@@ -199,7 +200,7 @@ impl Log {
         let log = Self {
             append_bytes_max: wal.body_max().min(limits::APPEND_BYTES_MAX),
             shared: shared.clone(),
-            keeper: keeper.clone(),
+            maintenance: maintenance.clone(),
             deadlines: deadlines.clone(),
             compactor: compactor.clone(),
             files: files.clone(),
@@ -223,7 +224,7 @@ impl Log {
             let writer = Writer {
                 shared,
                 wal,
-                keeper: keeper.clone(),
+                maintenance: maintenance.clone(),
                 deadlines: deadlines.clone(),
                 wall_ms: crate::wall_ms,
                 timeout_max_ms,
@@ -235,10 +236,10 @@ impl Log {
                 waiting_files_max,
             };
             log.spawn("log-writer", move || writer.run())?;
-            log.spawn("log-keeper", move || give_way(|| keeper.run()))?;
+            log.spawn("log-keeper", move || at_low_priority(|| maintenance.run()))?;
             log.spawn("log-deadlines", move || deadlines.run())?;
             log.spawn("log-wal", move || files.run())?;
-            log.spawn("log-compactor", move || give_way(|| compactor.run()))?;
+            log.spawn("log-compactor", move || at_low_priority(|| compactor.run()))?;
             *lock_of(&log.requests) = Some(sender);
         }
         Ok(Arc::new(log))
@@ -267,8 +268,8 @@ impl Log {
         sent.map_err(|_| AppendError::Closed)
     }
 
-    pub(crate) fn keeper(&self) -> &Keeper {
-        &self.keeper
+    pub(crate) fn maintenance(&self) -> &Maintenance {
+        &self.maintenance
     }
 
     /// Makes changes durable, all or none.
@@ -324,7 +325,7 @@ impl Log {
     /// # Errors
     /// As [`Log::append`].
     pub fn checkpoint(&self) -> Result<(), AppendError> {
-        self.keeper.checkpoint()
+        self.maintenance.checkpoint()
     }
 
     /// Applies retention as of `now_ms`; returns how many segments were removed. Blocks, so not to
@@ -333,7 +334,7 @@ impl Log {
     /// # Errors
     /// As [`Log::append`].
     pub fn retain(&self, now_ms: i64) -> Result<usize, AppendError> {
-        self.keeper.retain(now_ms)
+        self.maintenance.retain(now_ms)
     }
 
     /// Compacts every partition that is due at `now_ms`, as the background thread does, and returns
@@ -349,7 +350,7 @@ impl Log {
     /// still work, and later appends are rejected.
     pub fn close(&self) {
         self.compactor.close();
-        self.keeper.hurry();
+        self.maintenance.hurry();
         drop(lock_of(&self.requests).take());
         let threads = std::mem::take(&mut *lock_of(&self.threads));
         // Join the writer first: it drains its queue, and may need the other threads for that.
@@ -358,13 +359,13 @@ impl Log {
                 tracing::error!("a broker log thread panicked");
             }
             if n == 0 {
-                if let Err(error) = self.keeper.checkpoint() {
+                if let Err(error) = self.maintenance.checkpoint() {
                     tracing::warn!(
                         %error,
                         "the checkpoint at shutdown failed; the next start replays the WAL"
                     );
                 }
-                self.keeper.close();
+                self.maintenance.close();
                 self.deadlines.close();
                 self.files.close();
             }
@@ -389,7 +390,7 @@ fn lock_of<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 }
 
 /// Runs `work` on this thread at a lower CPU priority. Threads that it starts inherit the priority.
-fn give_way(work: impl FnOnce()) {
+fn at_low_priority(work: impl FnOnce()) {
     // On other systems `nice` affects the whole process. Without it, appends only wait longer on a
     // busy machine.
     #[cfg(target_os = "linux")]
@@ -406,8 +407,8 @@ mod tests {
         let nice = || rustix::process::getpriority_process(None).expect("it has one");
         let usual = nice();
         let nicer = (usual + crate::limits::HOUSE_KEEPING_NICE).min(19);
-        let keeper = std::thread::spawn(move || give_way(|| assert_eq!(nice(), nicer)));
-        keeper.join().expect("it gives way");
+        let maintenance = std::thread::spawn(move || at_low_priority(|| assert_eq!(nice(), nicer)));
+        maintenance.join().expect("it gives way");
         assert_eq!(nice(), usual);
     }
 }

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use crate::base::error::FetchError;
 use crate::log::Log;
 use crate::log::watch::Watch;
-use crate::segment::fetch::{self, FetchBytes, Fetched, Isolation, Wish};
+use crate::segment::fetch::{self, FetchBytes, FetchRequest, Fetched, Isolation};
 use crate::segment::range::Batches;
 use crate::segment::time::{self, OffsetAtTime};
 
@@ -43,8 +43,8 @@ impl Log {
         max_bytes: usize,
         isolation: Isolation,
     ) -> Result<Fetched, FetchError> {
-        let wish = Wish::new(topic, partition, offset, isolation);
-        wish.fetch(&self.shared, max_bytes, None)
+        let request = FetchRequest::new(topic, partition, offset, isolation);
+        request.fetch(&self.shared, max_bytes, None)
     }
 
     /// As [`Log::fetch_isolated`], for a server. A large result that this process has already
@@ -62,9 +62,9 @@ impl Log {
         bytes: FetchBytes,
         isolation: Isolation,
     ) -> Result<Fetched<Batches>, FetchError> {
-        let mut wish = Wish::new(topic, partition, offset, isolation);
-        wish.read_max = bytes.read_max;
-        wish.fetch(&self.shared, bytes.most, Some(Batches::InFile))
+        let mut request = FetchRequest::new(topic, partition, offset, isolation);
+        request.read_max = bytes.read_max;
+        request.fetch(&self.shared, bytes.most, Some(Batches::InFile))
     }
 
     /// The offset before which no transaction is open: the end for readers of committed records.

@@ -217,7 +217,7 @@ impl Log {
     /// # Errors
     /// As [`Log::append`].
     pub fn abort_timed_out(&self, now_ms: i64) -> Result<usize, AppendError> {
-        self.keeper().abort_timed_out(now_ms)
+        self.maintenance().abort_timed_out(now_ms)
     }
 
     /// Forgets producers and transactional ids that have been idle for as long as the options say,
@@ -226,7 +226,7 @@ impl Log {
     /// # Errors
     /// As [`Log::append`].
     pub fn forget_idle_producers(&self, now_ms: i64) -> Result<(), AppendError> {
-        self.keeper().forget_idle(now_ms)
+        self.maintenance().forget_idle(now_ms)
     }
 
     /// The transactional id that a producer holds.

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_has_his_share_in_the_queue_waits_and_nobody_else_does() {
+    fn only_the_user_with_a_full_share_waits() {
         const SHARE: usize = 4;
         let turns = Turns::new(SHARE);
         let [shop, mail] = ["shop", "mail"].map(Arc::<str>::from);

@@ -68,7 +68,7 @@ impl Watchers {
     }
 
     /// Wakes the watches of these partitions.
-    pub fn ring<'a>(&self, partitions: impl Iterator<Item = &'a Key>) {
+    pub fn notify<'a>(&self, partitions: impl Iterator<Item = &'a Key>) {
         let bells = self.bells();
         if bells.is_empty() {
             return;
@@ -80,7 +80,7 @@ impl Watchers {
     }
 
     /// Wakes the watches of all partitions of a topic.
-    pub fn ring_topic(&self, topic: &Arc<str>) {
+    pub fn notify_topic(&self, topic: &Arc<str>) {
         let bells = self.bells();
         let held = bells.range((topic.clone(), 0)..=(topic.clone(), u32::MAX));
         held.flat_map(|(_, held)| held)

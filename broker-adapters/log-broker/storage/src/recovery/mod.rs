@@ -27,7 +27,7 @@ use crate::base::format::Format;
 use crate::base::layout::{Layout, wal_number};
 use crate::base::storage::{Mode, Storage};
 use crate::recovery::state::State;
-use crate::recovery::view::untouched;
+use crate::recovery::view::read_only;
 use crate::segment::write::SegmentWriter;
 use crate::tables::Tables;
 use crate::tables::partition::Partition;
@@ -55,7 +55,7 @@ pub(crate) fn recover(
         Some(state) => state,
         None => create(&**storage, layout, wal_file_bytes)?,
     };
-    let (mut recovered, dirty) = look(storage, layout, &state)?;
+    let (mut recovered, dirty) = check_and_replay(storage, layout, &state)?;
     if recovered.damage.is_none() {
         recovered.identity.generation += 1;
         recovered.tables.producer_ids.resume(crate::wall_ms());
@@ -72,7 +72,7 @@ pub(crate) fn recover(
 
 /// Checks everything, and replays the frames after the checkpoint into the segments and tables. If
 /// anything is corrupt, only the tables change.
-fn look(
+fn check_and_replay(
     storage: &Arc<dyn Storage>,
     layout: &Layout,
     state: &State,
@@ -82,7 +82,7 @@ fn look(
     let damage = wal.or(inspect(&**storage, &tables)?);
     let storage = match damage {
         None => storage.clone(),
-        Some(_) => untouched(storage.clone()),
+        Some(_) => read_only(storage.clone()),
     };
     let (dirty, frames) = replay(&*storage, layout, state, &mut tables)?;
     // Also check the segments that compaction created after the checkpoint.
@@ -157,7 +157,7 @@ pub(crate) fn survey(
         })
     };
     let state = load()?;
-    let (recovered, _) = look(storage, layout, &state)?;
+    let (recovered, _) = check_and_replay(storage, layout, &state)?;
     let now = load()?;
     let still = (now.generation, now.wal_position) == (state.generation, state.wal_position);
     Ok((recovered, still))
@@ -282,14 +282,14 @@ fn replay(
             dirty.dirs.clear();
         }
         tables.bound_open_segments(storage.open_files_max());
-        let aftermath = tables.apply(
+        let pending_cleanup = tables.apply(
             layout,
             &entries,
             &written,
             frame.header.wall_ms,
             frame.header.end(),
         );
-        dirty.note_aftermath(aftermath);
+        dirty.note_cleanup(pending_cleanup);
         frames += 1;
     }
     Ok((dirty, frames))
@@ -332,7 +332,7 @@ fn finish(
     state.wal_begun = true;
     match state.save(storage, layout) {
         Err(full) if full.is_full() => {
-            give_back_wal(storage, layout, before)?;
+            remove_spare_wal(storage, layout, before)?;
             state.save(storage, layout)?
         }
         saved => saved?,
@@ -343,7 +343,11 @@ fn finish(
 }
 
 /// Frees disk space by removing all but one of the spare WAL files below a checkpoint.
-fn give_back_wal(storage: &dyn Storage, layout: &Layout, checkpoint: u64) -> Result<(), DiskError> {
+fn remove_spare_wal(
+    storage: &dyn Storage,
+    layout: &Layout,
+    checkpoint: u64,
+) -> Result<(), DiskError> {
     let dir = layout.wal();
     let names = storage.list(&dir).during("list", &dir)?;
     let below = names.iter().filter_map(|name| wal_number(name));

@@ -7,9 +7,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::recovery::state::CommitRecord;
 use crate::tables::offsets::Group;
-use crate::tables::producer::{Bereft, BereftRecord};
-use crate::tables::sharded_map::Pieces;
-use crate::tables::transaction::{Pictured, TransactionRecord};
+use crate::tables::producer::{Evicted, EvictedRecord};
+use crate::tables::sharded_map::ShardedMap;
+use crate::tables::transaction::{TransactionRecord, TransactionsSnapshot};
 
 /// Either records that were loaded, or a snapshot that yields them one at a time, so that they are
 /// never all in memory.
@@ -34,7 +34,7 @@ impl<R: Clone, P: Recorded<R>> Records<R, P> {
     pub fn each(&self) -> Box<dyn Iterator<Item = Cow<'_, R>> + '_> {
         match self {
             Self::Read(records) => Box::new(records.iter().map(Cow::Borrowed)),
-            Self::Now(picture) => Box::new(picture.records().map(Cow::Owned)),
+            Self::Now(snapshot) => Box::new(snapshot.records().map(Cow::Owned)),
         }
     }
 }
@@ -51,7 +51,7 @@ impl<'de, R: Deserialize<'de>, P> Deserialize<'de> for Records<R, P> {
     }
 }
 
-impl Recorded<CommitRecord> for Pieces<Group> {
+impl Recorded<CommitRecord> for ShardedMap<Group> {
     fn records(&self) -> impl Iterator<Item = CommitRecord> {
         self.iter().flat_map(|(name, group)| {
             let offsets = group.offsets.iter();
@@ -66,22 +66,22 @@ impl Recorded<CommitRecord> for Pieces<Group> {
 }
 
 /// Group and user.
-impl Recorded<(Arc<str>, Arc<str>)> for Pieces<Group> {
+impl Recorded<(Arc<str>, Arc<str>)> for ShardedMap<Group> {
     fn records(&self) -> impl Iterator<Item = (Arc<str>, Arc<str>)> {
         let owned = |(name, group): (&Arc<str>, &Group)| Some((name.clone(), group.owner.clone()?));
         self.iter().filter_map(owned)
     }
 }
 
-impl Recorded<TransactionRecord> for Pictured {
+impl Recorded<TransactionRecord> for TransactionsSnapshot {
     fn records(&self) -> impl Iterator<Item = TransactionRecord> {
         self.iter()
             .map(|(id, transaction)| TransactionRecord::of(id, transaction))
     }
 }
 
-impl Recorded<BereftRecord> for Arc<Bereft> {
-    fn records(&self) -> impl Iterator<Item = BereftRecord> {
-        Bereft::records(self)
+impl Recorded<EvictedRecord> for Arc<Evicted> {
+    fn records(&self) -> impl Iterator<Item = EvictedRecord> {
+        Evicted::records(self)
     }
 }

@@ -20,11 +20,11 @@ use crate::limits::{CHECKPOINT_FILE_BYTES_MAX, SYNC_BYTES};
 use crate::recovery::records::Records;
 use crate::tables::groups::CommittedOffset;
 use crate::tables::offsets::Group;
-use crate::tables::producer::{Bereft, BereftRecord, ProducerIds};
+use crate::tables::producer::{Evicted, EvictedRecord, ProducerIds};
 use crate::tables::publisher::{Publisher, PublisherRecord};
-use crate::tables::sharded_map::Pieces;
-use crate::tables::snapshot::{Picture, TopicRecord};
-use crate::tables::transaction::{Pictured, TransactionRecord, Transactions};
+use crate::tables::sharded_map::ShardedMap;
+use crate::tables::snapshot::{Snapshot, TopicRecord};
+use crate::tables::transaction::{TransactionRecord, Transactions, TransactionsSnapshot};
 use crate::tables::{Tables, Topic};
 
 /// Extra bytes of reserve, by which the next checkpoint may grow on a full disk.
@@ -54,10 +54,10 @@ pub(crate) struct State {
     #[serde(default)]
     pub wal_begun: bool,
     pub topics: Vec<TopicRecord>,
-    pub groups: Records<CommitRecord, Pieces<Group>>,
+    pub groups: Records<CommitRecord, ShardedMap<Group>>,
     /// Group and user.
     #[serde(default)]
-    pub group_owners: Records<(Arc<str>, Arc<str>), Pieces<Group>>,
+    pub group_owners: Records<(Arc<str>, Arc<str>), ShardedMap<Group>>,
     pub publishers: Vec<PublisherRecord>,
     /// Publisher and user.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -66,9 +66,9 @@ pub(crate) struct State {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<(Arc<str>, Arc<str>)>,
     pub producer_ids: ProducerIds,
-    #[serde(default)]
-    pub bereft: Records<BereftRecord, Arc<Bereft>>,
-    pub transactions: Records<TransactionRecord, Pictured>,
+    #[serde(default, rename = "bereft")]
+    pub evicted: Records<EvictedRecord, Arc<Evicted>>,
+    pub transactions: Records<TransactionRecord, TransactionsSnapshot>,
 }
 
 /// A group's offset in a checkpoint.
@@ -99,21 +99,21 @@ impl State {
             owners: Vec::new(),
             notes: Vec::new(),
             producer_ids: ProducerIds::fresh(log_id.as_u64_pair().1),
-            bereft: Records::default(),
+            evicted: Records::default(),
             transactions: Records::default(),
         }
     }
 
     /// The state that `tables` are in.
     pub fn of(tables: &Tables, log_id: Uuid, generation: u64, wal_file_bytes: u64) -> Self {
-        let mut state = Self::but_for_topics(tables, log_id, generation, wal_file_bytes);
-        state.topics = Picture::of(&tables.topics);
+        let mut state = Self::without_topics(tables, log_id, generation, wal_file_bytes);
+        state.topics = Snapshot::of(&tables.topics);
         state
     }
 
     /// The state without its topics, which are added later. This is fast enough to block writers
     /// for.
-    pub fn but_for_topics(
+    pub fn without_topics(
         tables: &Tables,
         log_id: Uuid,
         generation: u64,
@@ -129,14 +129,14 @@ impl State {
             // Otherwise the next file is yet to be made.
             wal_begun: !tables.position.is_multiple_of(wal_file_bytes),
             topics: Vec::new(),
-            groups: Records::Now(tables.groups.picture()),
-            group_owners: Records::Now(tables.groups.picture()),
+            groups: Records::Now(tables.groups.snapshot()),
+            group_owners: Records::Now(tables.groups.snapshot()),
             publishers: publishers.map(|(id, p)| p.to_record(id.clone())).collect(),
             owners: tables.owners.clone().into_iter().collect(),
             notes: notes.map(|(k, text)| (k.clone(), text.clone())).collect(),
             producer_ids: tables.producer_ids.to_record(),
-            bereft: Records::Now(tables.bereft.clone()),
-            transactions: Records::Now(tables.transactions.picture()),
+            evicted: Records::Now(tables.evicted.clone()),
+            transactions: Records::Now(tables.transactions.snapshot()),
         }
     }
 
@@ -145,7 +145,7 @@ impl State {
         let mut tables = Tables {
             position: self.wal_position,
             producer_ids: ProducerIds::from_record(&self.producer_ids),
-            bereft: Arc::new(Bereft::from_records(self.bereft.each())),
+            evicted: Arc::new(Evicted::from_records(self.evicted.each())),
             transactions: Transactions::from_records(self.transactions.each()),
             owners: self.owners.iter().cloned().collect(),
             ..Tables::default()
@@ -295,7 +295,7 @@ impl State {
         let file = storage
             .open(&path, Mode::Truncate)
             .during("create", &path)?;
-        let mut kept = Kept {
+        let mut kept = FileAppender {
             file: &*file,
             end: 0,
             synced: 0,
@@ -325,7 +325,7 @@ impl State {
         self.publishers.iter().try_for_each(check)?;
         self.owners.iter().try_for_each(check)?;
         self.notes.iter().try_for_each(check)?;
-        self.bereft.each().try_for_each(|it| check(&*it))?;
+        self.evicted.each().try_for_each(|it| check(&*it))?;
         self.transactions.each().try_for_each(|it| check(&*it))?;
         check(&self.producer_ids)
     }
@@ -398,14 +398,14 @@ impl Write for Measured {
 }
 
 /// Writes at the end of a file.
-struct Kept<'a> {
+struct FileAppender<'a> {
     file: &'a dyn File,
     end: u64,
     /// Bytes that are synced, or about to be.
     synced: u64,
 }
 
-impl Write for Kept<'_> {
+impl Write for FileAppender<'_> {
     fn write(&mut self, piece: &[u8]) -> io::Result<usize> {
         self.file.write_at(&[IoSlice::new(piece)], self.end)?;
         self.end += piece.len() as u64;

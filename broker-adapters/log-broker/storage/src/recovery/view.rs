@@ -14,19 +14,19 @@ use crate::tables::shared::Shared;
 const TRIES: usize = 8;
 
 /// A storage that ignores writes. What recovery would write is either already there or unwanted.
-struct Untouched(Arc<dyn Storage>);
+struct ReadOnlyStorage(Arc<dyn Storage>);
 
 /// One of its files, if it is there.
-struct UntouchedFile(Option<Arc<dyn File>>);
+struct ReadOnlyFile(Option<Arc<dyn File>>);
 
 /// Wraps `storage` to ignore writes.
-pub(crate) fn untouched(storage: Arc<dyn Storage>) -> Arc<dyn Storage> {
-    Arc::new(Untouched(storage))
+pub(crate) fn read_only(storage: Arc<dyn Storage>) -> Arc<dyn Storage> {
+    Arc::new(ReadOnlyStorage(storage))
 }
 
 /// Opens a read-only view of the log in `layout`.
-pub(crate) fn look(storage: Arc<dyn Storage>, layout: Layout) -> Result<Shared, OpenError> {
-    let storage = untouched(storage);
+pub(crate) fn open_view(storage: Arc<dyn Storage>, layout: Layout) -> Result<Shared, OpenError> {
+    let storage = read_only(storage);
     let seen = view(&storage, &layout)?;
     let (identity, damage) = (seen.identity, seen.damage);
     Ok(Shared::new(storage, layout, identity, seen.tables, damage))
@@ -34,13 +34,13 @@ pub(crate) fn look(storage: Arc<dyn Storage>, layout: Layout) -> Result<Shared, 
 
 /// Opens a view of a log whose recovery failed on a `full` disk. It serves reads, and rejects
 /// appends until it is reopened.
-pub(crate) fn look_at_full(
+pub(crate) fn open_view_on_full_disk(
     storage: Arc<dyn Storage>,
     layout: Layout,
     full: DiskError,
 ) -> Result<Shared, OpenError> {
     // If no log was ever created, report the original error.
-    let shared = look(storage, layout).map_err(|_| full.clone())?;
+    let shared = open_view(storage, layout).map_err(|_| full.clone())?;
     shared.fail(&full);
     Ok(shared)
 }
@@ -67,7 +67,7 @@ fn refused() -> io::Error {
     io::ErrorKind::ReadOnlyFilesystem.into()
 }
 
-impl Storage for Untouched {
+impl Storage for ReadOnlyStorage {
     fn create_dir(&self, _: &Path) -> io::Result<()> {
         Ok(())
     }
@@ -81,11 +81,11 @@ impl Storage for Untouched {
             Mode::Truncate => Err(refused()),
             Mode::Read => {
                 let file = self.0.open(path, Mode::Read)?;
-                Ok(Arc::new(UntouchedFile(Some(file))))
+                Ok(Arc::new(ReadOnlyFile(Some(file))))
             }
             Mode::Write => match self.0.open(path, Mode::Read) {
-                Ok(file) => Ok(Arc::new(UntouchedFile(Some(file)))),
-                Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(Arc::new(UntouchedFile(None))),
+                Ok(file) => Ok(Arc::new(ReadOnlyFile(Some(file)))),
+                Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(Arc::new(ReadOnlyFile(None))),
                 Err(e) => Err(e),
             },
         }
@@ -112,7 +112,7 @@ impl Storage for Untouched {
     }
 }
 
-impl File for UntouchedFile {
+impl File for ReadOnlyFile {
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
         let file = self.0.as_ref();
         file.map_or(Ok(0), |file| file.read_at(buf, position))

@@ -11,7 +11,7 @@ use crate::limits::{FETCH_BYTES_MAX, INDEX_INTERVAL_BYTES};
 use crate::segment::buffers::Buffer;
 use crate::segment::index::{IndexEntry, follows};
 use crate::segment::range::{self, FileRange};
-use crate::tables::partition::Place;
+use crate::tables::partition::ReadPosition;
 use crate::tables::producer::Aborted;
 use crate::tables::shared::Shared;
 
@@ -69,7 +69,7 @@ pub struct AbortedTransaction {
 }
 
 /// The parameters of a fetch.
-pub(crate) struct Wish<'a> {
+pub(crate) struct FetchRequest<'a> {
     topic: &'a str,
     partition: u32,
     offset: i64,
@@ -80,7 +80,7 @@ pub(crate) struct Wish<'a> {
 
 /// The result of looking a fetch up in the tables.
 struct Found {
-    place: Option<Place>,
+    place: Option<ReadPosition>,
     first_offset: i64,
     end_offset: i64,
     last_stable_offset: i64,
@@ -111,7 +111,7 @@ impl Found {
     }
 }
 
-impl<'a> Wish<'a> {
+impl<'a> FetchRequest<'a> {
     /// Records of one partition from `offset` on.
     pub fn new(topic: &'a str, partition: u32, offset: i64, isolation: Isolation) -> Self {
         Self {
@@ -207,7 +207,7 @@ impl<'a> Wish<'a> {
         })
     }
 
-    fn moved(&self, shared: &Shared, from: &Place) -> bool {
+    fn moved(&self, shared: &Shared, from: &ReadPosition) -> bool {
         let now = self.locate(shared).ok().and_then(|found| found.place);
         now.is_none_or(|place| place.path() != from.path())
     }
@@ -218,7 +218,7 @@ impl<'a> Wish<'a> {
     fn read(
         &self,
         shared: &Shared,
-        place: &Place,
+        place: &ReadPosition,
         file: &dyn File,
         start: &IndexEntry,
         max_bytes: usize,
@@ -303,7 +303,7 @@ impl<'a> Wish<'a> {
 
 /// A cursor over the batches in a buffered chunk of a segment.
 struct Walk<'a> {
-    place: &'a Place,
+    place: &'a ReadPosition,
     file: &'a dyn File,
     /// Where `buf` starts in the file.
     start: u64,
@@ -316,7 +316,7 @@ struct Walk<'a> {
 
 impl<'a> Walk<'a> {
     fn new(
-        place: &'a Place,
+        place: &'a ReadPosition,
         file: &'a dyn File,
         buf: Buffer,
         from: &IndexEntry,

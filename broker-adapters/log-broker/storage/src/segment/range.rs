@@ -15,7 +15,7 @@ use crate::base::storage::File;
 use crate::batch::BatchHeader;
 use crate::limits::{CHECKED_FOR, FETCH_COPY_BYTES, RANGE_WALK_BYTES};
 use crate::segment::index::{IndexEntry, Window, follows};
-use crate::tables::partition::Place;
+use crate::tables::partition::ReadPosition;
 
 /// Record batches, in memory or as a file range.
 #[derive(Debug)]
@@ -38,17 +38,17 @@ pub struct FileRange {
 /// The byte range of a segment that this process recently verified, on append or on read. One range
 /// is enough, because appends and reads move forward.
 #[derive(Debug, Default)]
-pub(crate) struct Checked(Mutex<Option<Stretch>>);
+pub(crate) struct Checked(Mutex<Option<VerifiedRange>>);
 
 #[derive(Clone, Copy, Debug)]
-struct Stretch {
+struct VerifiedRange {
     from: u64,
     to: u64,
     /// When its oldest part was verified.
     since: Instant,
 }
 
-impl Stretch {
+impl VerifiedRange {
     fn holds(&self, now: Instant) -> bool {
         now.duration_since(self.since) < CHECKED_FOR
     }
@@ -57,16 +57,16 @@ impl Stretch {
 impl Checked {
     /// Records that bytes `from..to` were verified at `now`.
     pub fn add(&self, from: u64, to: u64, now: Instant) {
-        let mut stretch = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = stretch.filter(|s| s.holds(now) && from <= s.to && s.from <= to);
+        let mut verified = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = verified.filter(|s| s.holds(now) && from <= s.to && s.from <= to);
         // A range that is dropped here is verified again on its next read.
-        *stretch = Some(known.map_or(
-            Stretch {
+        *verified = Some(known.map_or(
+            VerifiedRange {
                 from,
                 to,
                 since: now,
             },
-            |s| Stretch {
+            |s| VerifiedRange {
                 from: s.from.min(from),
                 to: s.to.max(to),
                 since: s.since,
@@ -76,8 +76,8 @@ impl Checked {
 
     /// The end of the verified range, if it contains `position` at `now`.
     pub fn end(&self, position: u64, now: Instant) -> Option<u64> {
-        let stretch = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = stretch.filter(|s| s.holds(now) && (s.from..s.to).contains(&position));
+        let verified = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = verified.filter(|s| s.holds(now) && (s.from..s.to).contains(&position));
         known.map(|s| s.to)
     }
 }
@@ -172,7 +172,7 @@ impl std::fmt::Debug for FileRange {
 /// one. Returns `None` if they must be read instead, because they are small, unverified or invalid.
 /// The read then reports any error.
 pub(crate) fn find(
-    place: &Place,
+    place: &ReadPosition,
     file: &Arc<dyn File>,
     start: &IndexEntry,
     offset: i64,

@@ -94,9 +94,9 @@ impl SegmentReader {
     /// A record's value can itself be a valid batch with any offset. So the corrupt batch is
     /// skipped by its declared length if that leads to an intact one. A short chain is accepted
     /// only if its offsets end before those of the next chain.
-    pub fn pass_damage(&mut self) -> Result<bool, DiskError> {
+    pub fn skip_damage(&mut self) -> Result<bool, DiskError> {
         let here = self.position();
-        let behind = BatchHeader::said_bytes(&self.head_at(here)?).map(|n| here + n as u64);
+        let behind = BatchHeader::declared_bytes(&self.head_at(here)?).map(|n| here + n as u64);
         let from = match behind {
             Some(behind) if behind == self.state.bytes => return Ok(false),
             Some(behind) if self.whole_at(behind)?.is_some() => behind,

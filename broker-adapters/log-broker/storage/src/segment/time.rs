@@ -6,7 +6,7 @@ use std::ops::Range;
 use crate::base::error::{Context, FetchError};
 use crate::batch::{BatchHeader, Records, open};
 use crate::limits::INDEX_INTERVAL_BYTES;
-use crate::segment::fetch::{Fetched, Isolation, Wish};
+use crate::segment::fetch::{FetchRequest, Fetched, Isolation};
 use crate::tables::Tables;
 use crate::tables::partition::Partition;
 use crate::tables::shared::Shared;
@@ -121,8 +121,8 @@ fn find_in_batches<T>(
 ) -> Result<Option<T>, FetchError> {
     let mut offset = offsets.start;
     while offset < offsets.end {
-        let wish = Wish::new(topic, partition, offset, Isolation::Uncommitted);
-        let fetched: Fetched = wish.fetch(shared, INDEX_INTERVAL_BYTES as usize, None)?;
+        let request = FetchRequest::new(topic, partition, offset, Isolation::Uncommitted);
+        let fetched: Fetched = request.fetch(shared, INDEX_INTERVAL_BYTES as usize, None)?;
         if fetched.batches.is_empty() {
             break;
         }

@@ -91,7 +91,7 @@ impl<'a> SegmentWriter<'a> {
             .map_or(u64::MAX, |t| t.options.segment_bytes);
         // Each segment adds a line to every checkpoint, so a log with too many ignores small
         // segment sizes.
-        let limit = match self.tables.census.segments < SEGMENTS_MAX {
+        let limit = match self.tables.counts.segments < SEGMENTS_MAX {
             true => limit,
             false => limit.max(SEGMENT_BYTES),
         };

@@ -4,7 +4,7 @@ use crate::tables::partition::Partition;
 
 /// The counts of a partition or of the whole log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Census {
+pub(crate) struct Counts {
     /// Segments.
     pub segments: usize,
     /// Aborted transactions, each counted in each partition.
@@ -13,7 +13,7 @@ pub(crate) struct Census {
     pub open: usize,
 }
 
-impl Census {
+impl Counts {
     /// Counts one partition.
     pub fn of(partition: &Partition) -> Self {
         Self {

@@ -25,14 +25,14 @@ use uuid::Uuid;
 use crate::base::layout::Layout;
 use crate::base::storage::File;
 use crate::limits::{PRODUCERS_MAX, PUBLISHERS_RECORDS_MAX, SEGMENTS_MAX};
-use crate::tables::counts::Census;
+use crate::tables::counts::Counts;
 use crate::tables::groups::{CommittedOffset, OffsetCommit};
 use crate::tables::notes::Notes;
 use crate::tables::offsets::Offsets;
 use crate::tables::partition::{Partition, SealedIndex};
-use crate::tables::producer::{Aborts, Bereft, Bounds, Producer, ProducerIds};
+use crate::tables::producer::{Aborts, Bounds, Evicted, Producer, ProducerIds};
 use crate::tables::publisher::{Publisher, bound_memories};
-use crate::tables::snapshot::Picture;
+use crate::tables::snapshot::Snapshot;
 use crate::tables::topic::TopicOptions;
 use crate::tables::transaction::Transactions;
 use crate::wal::Entry;
@@ -54,17 +54,17 @@ pub(crate) struct Tables {
     /// that every partition has evicted.
     pub producers: HashSet<i64>,
     /// The producers that a partition has evicted. Shared with the running checkpoint.
-    pub bereft: Arc<Bereft>,
+    pub evicted: Arc<Evicted>,
     pub transactions: Transactions,
     pub aborts: Aborts,
     /// The totals of all partitions.
-    pub census: Census,
+    pub counts: Counts,
     /// The partitions whose segments are open, in the order in which they were opened.
     pub opened: VecDeque<(Arc<str>, u32)>,
     /// The earliest WAL position of the next frame.
     pub position: u64,
     /// The snapshot of the topics for the running checkpoint.
-    pub picture: Mutex<Option<Picture>>,
+    pub snapshot: Mutex<Option<Snapshot>>,
 }
 
 /// One topic.
@@ -88,7 +88,7 @@ pub(crate) struct Written<'a> {
 
 /// What is left to do after a frame was applied.
 #[derive(Default)]
-pub(crate) struct Aftermath {
+pub(crate) struct PendingCleanup {
     /// Indexes to be saved.
     pub sealed: Vec<SealedIndex>,
     /// Files that nothing refers to any more.
@@ -98,9 +98,9 @@ pub(crate) struct Aftermath {
 }
 
 /// The snapshot in progress, if any.
-fn picture(of: &mut Mutex<Option<Picture>>) -> Option<&mut Picture> {
-    let picture = of.get_mut().unwrap_or_else(PoisonError::into_inner);
-    picture.as_mut()
+fn snapshot(of: &mut Mutex<Option<Snapshot>>) -> Option<&mut Snapshot> {
+    let snapshot = of.get_mut().unwrap_or_else(PoisonError::into_inner);
+    snapshot.as_mut()
 }
 
 impl Topic {
@@ -135,8 +135,8 @@ impl Topic {
 
 impl Tables {
     /// Locks the snapshot in progress, for the thread that takes it.
-    pub fn picture(&self) -> MutexGuard<'_, Option<Picture>> {
-        self.picture.lock().unwrap_or_else(PoisonError::into_inner)
+    pub fn snapshot(&self) -> MutexGuard<'_, Option<Snapshot>> {
+        self.snapshot.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A partition.
@@ -149,7 +149,7 @@ impl Tables {
     pub fn has_forgotten(&self, topic: &str, partition: u32, producer: Producer) -> bool {
         let id = producer.id;
         let is_known = self.producer_ids.is_recent(id) || self.producers.contains(&id);
-        !is_known || self.bereft.has(topic, partition, producer)
+        !is_known || self.evicted.has(topic, partition, producer)
     }
 
     /// Evicts the producers that have been idle since `bound_ms`. If too many remain, evicts more,
@@ -165,27 +165,27 @@ impl Tables {
         }
         self.producer_ids.forget(bound_ms);
         self.producers.clear();
-        let bereft = Arc::make_mut(&mut self.bereft);
+        let evicted = Arc::make_mut(&mut self.evicted);
         for (name, topic) in &mut self.topics {
             for (number, partition) in (0..).zip(&mut topic.partitions) {
                 let producers = &mut partition.producers;
                 producers.forget_idle(bound_ms, &bounds, |producer, appended_ms| {
-                    bereft.note(name, number, producer, appended_ms);
+                    evicted.note(name, number, producer, appended_ms);
                 });
                 self.producers.extend(producers.ids());
             }
         }
         let partitions = self.topics.values().flat_map(|t| &t.partitions);
         let aborted = partitions.map(|p| p.producers.aborted());
-        self.aborts.count(self.census.aborted, aborted);
-        bereft.bound(|id| self.producer_ids.is_recent(id) || self.producers.contains(&id));
+        self.aborts.count(self.counts.aborted, aborted);
+        evicted.bound(|id| self.producer_ids.is_recent(id) || self.producers.contains(&id));
     }
 
     /// The partitions whose active segment is old enough to roll. Retention removes whole segments,
     /// so one that never rolled would stay forever.
     pub fn old_segments(&self, now_ms: i64) -> Vec<(Arc<str>, u32)> {
         let mut old = Vec::new();
-        if self.census.segments >= SEGMENTS_MAX {
+        if self.counts.segments >= SEGMENTS_MAX {
             return old;
         }
         for (name, topic) in &self.topics {
@@ -210,13 +210,13 @@ impl Tables {
         let (name, number) = (topic, partition);
         let topic = self.topics.get_mut(topic)?;
         let partition = topic.partitions.get_mut(partition as usize)?;
-        if let Some(picture) = picture(&mut self.picture) {
-            picture.keep(name, number, partition);
+        if let Some(snapshot) = snapshot(&mut self.snapshot) {
+            snapshot.keep(name, number, partition);
         }
-        let before = Census::of(partition);
+        let before = Counts::of(partition);
         let result = change(partition);
-        let after = Census::of(partition);
-        self.census.note(before, after);
+        let after = Counts::of(partition);
+        self.counts.note(before, after);
         // The latest are at the end.
         let aborted = partition.producers.aborted();
         self.aborts
@@ -230,7 +230,7 @@ impl Tables {
     /// Adds an existing topic.
     pub fn add_topic(&mut self, name: Arc<str>, topic: Topic) {
         for partition in &topic.partitions {
-            self.census.note(Census::default(), Census::of(partition));
+            self.counts.note(Counts::default(), Counts::of(partition));
             self.aborts.note(partition.producers.aborted());
             self.producers.extend(partition.producers.ids());
         }
@@ -250,7 +250,7 @@ impl Tables {
             });
             self.opened = opened;
         }
-        while self.census.open > limit
+        while self.counts.open > limit
             && let Some((topic, partition)) = self.opened.pop_front()
         {
             self.change(&topic, partition, Partition::close_idle);
@@ -265,8 +265,8 @@ impl Tables {
         written: &[Written<'_>],
         wall_ms: i64,
         end: u64,
-    ) -> Aftermath {
-        let mut aftermath = Aftermath::default();
+    ) -> PendingCleanup {
+        let mut pending_cleanup = PendingCleanup::default();
         let mut written = written.iter();
         for entry in entries {
             match entry {
@@ -279,13 +279,15 @@ impl Tables {
                             (sealed, p.producers.take_newcomers())
                         });
                         if let Some((sealed, newcomers)) = changed {
-                            aftermath.sealed.extend(sealed);
+                            pending_cleanup.sealed.extend(sealed);
                             self.producers.extend(newcomers);
                         }
                     }
                 }
                 Entry::Topic { name, id, options } => self.set_topic(layout, name, *id, options),
-                Entry::TopicDeleted { name, id } => self.delete_topic(name, *id, &mut aftermath),
+                Entry::TopicDeleted { name, id } => {
+                    self.delete_topic(name, *id, &mut pending_cleanup)
+                }
                 Entry::Commit { group, commit } => self.commit(group, commit, wall_ms),
                 Entry::Compacted {
                     topic,
@@ -295,7 +297,7 @@ impl Tables {
                 } => {
                     if self.topics.get(topic).is_some_and(|t| t.id == *id) {
                         let files = self.change(topic, *partition, |p| p.compact(segment));
-                        aftermath.unneeded.extend(files.into_iter().flatten());
+                        pending_cleanup.unneeded.extend(files.into_iter().flatten());
                     }
                 }
                 Entry::Note { key, text } => self.notes.set(key, text.as_ref()),
@@ -322,17 +324,17 @@ impl Tables {
                     start_offset,
                 } => {
                     let files = self.change(topic, *partition, |p| p.trim(*start_offset));
-                    aftermath.unneeded.extend(files.into_iter().flatten());
+                    pending_cleanup.unneeded.extend(files.into_iter().flatten());
                 }
             }
         }
         self.position = end;
-        aftermath
+        pending_cleanup
     }
 
     fn set_topic(&mut self, layout: &Layout, name: &Arc<str>, id: Uuid, options: &TopicOptions) {
-        if let Some(picture) = picture(&mut self.picture) {
-            picture.keep_topic(name, self.topics.get(name));
+        if let Some(snapshot) = snapshot(&mut self.snapshot) {
+            snapshot.keep_topic(name, self.topics.get(name));
         }
         match self.topics.get_mut(name) {
             Some(topic) => topic.set(options.clone()),
@@ -343,27 +345,27 @@ impl Tables {
         }
     }
 
-    fn delete_topic(&mut self, name: &Arc<str>, id: Uuid, aftermath: &mut Aftermath) {
+    fn delete_topic(&mut self, name: &Arc<str>, id: Uuid, pending_cleanup: &mut PendingCleanup) {
         if self.topics.get(name).is_none_or(|t| t.id != id) {
             return;
         }
-        if let Some(picture) = picture(&mut self.picture) {
-            picture.keep_topic(name, self.topics.get(name));
+        if let Some(snapshot) = snapshot(&mut self.snapshot) {
+            snapshot.keep_topic(name, self.topics.get(name));
         }
         let Some(mut topic) = self.topics.remove(name) else {
             return;
         };
         self.names.remove(&id);
-        let bereft = Arc::make_mut(&mut self.bereft);
+        let evicted = Arc::make_mut(&mut self.evicted);
         for (number, partition) in (0..).zip(&mut topic.partitions) {
-            self.census.note(Census::of(partition), Census::default());
+            self.counts.note(Counts::of(partition), Counts::default());
             for known in partition.producers.describe() {
-                bereft.note(name, number, known.producer, known.appended_ms);
+                evicted.note(name, number, known.producer, known.appended_ms);
             }
-            aftermath.unneeded.extend(partition.trim(i64::MAX));
-            aftermath.unneeded_dirs.push(partition.dir.clone());
+            pending_cleanup.unneeded.extend(partition.trim(i64::MAX));
+            pending_cleanup.unneeded_dirs.push(partition.dir.clone());
         }
-        aftermath.unneeded_dirs.push(topic.dir);
+        pending_cleanup.unneeded_dirs.push(topic.dir);
         self.transactions.forget_topic(name);
         self.groups.forget_topic(name);
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use crate::tables::groups::CommittedOffset;
-use crate::tables::sharded_map::Pieces;
+use crate::tables::sharded_map::ShardedMap;
 use crate::tables::shares::{Shares, Taken};
 use crate::tables::weight;
 
@@ -16,7 +16,7 @@ type PartitionKey = (Arc<str>, u32);
 /// The offsets of every group, by its name. No group is empty.
 #[derive(Debug, Default)]
 pub(crate) struct Offsets {
-    groups: Pieces<Group>,
+    groups: ShardedMap<Group>,
     /// The groups that have committed something for a topic. No set is empty.
     by_topic: HashMap<Arc<str>, BTreeSet<Arc<str>>>,
     /// The quota usage of offsets and group names.
@@ -74,7 +74,7 @@ impl Offsets {
     }
 
     /// A snapshot of all groups.
-    pub fn picture(&self) -> Pieces<Group> {
+    pub fn snapshot(&self) -> ShardedMap<Group> {
         self.groups.clone()
     }
 

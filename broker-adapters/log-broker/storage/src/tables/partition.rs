@@ -172,12 +172,12 @@ impl Segment {
 }
 
 /// Where to read in a partition. It is a copy, so that no lock is held during the read.
-pub(crate) struct Place {
+pub(crate) struct ReadPosition {
     pub dir: PathBuf,
     pub state: SegmentState,
     pub file: Option<Arc<dyn File>>,
     pub checked: Arc<Checked>,
-    sought: Sought,
+    sought: Lookup,
     /// The entry from the live index, or `None` if the lazy index is needed.
     live: Option<IndexEntry>,
     /// The bytes that the lazy index covers, and that index.
@@ -186,12 +186,12 @@ pub(crate) struct Place {
 
 /// What is looked up in an index.
 #[derive(Clone, Copy)]
-enum Sought {
+enum Lookup {
     Offset(i64),
     Time(i64),
 }
 
-impl Sought {
+impl Lookup {
     fn in_index(self, index: &Index) -> Option<IndexEntry> {
         match self {
             Self::Offset(offset) => index.by_offset(offset),
@@ -203,26 +203,26 @@ impl Sought {
 impl Partition {
     /// The segment that holds `offset`, which must be between `start` and `end`, or where there is
     /// a hole the next one.
-    pub fn place(&self, offset: i64) -> Option<Place> {
+    pub fn place(&self, offset: i64) -> Option<ReadPosition> {
         let at = self.segments.partition_point(|s| s.state.end <= offset);
-        self.place_of(at, Sought::Offset(offset))
+        self.place_of(at, Lookup::Offset(offset))
     }
 
     /// The first segment that ends after offset `first` and has, or once had, a record as late as
     /// `timestamp`.
-    pub fn place_by_time(&self, timestamp: i64, first: i64) -> Option<Place> {
+    pub fn place_by_time(&self, timestamp: i64, first: i64) -> Option<ReadPosition> {
         let late = |s: &Segment| s.state.max_timestamp >= timestamp && s.state.end > first;
         let at = self.segments.iter().position(late)?;
-        self.place_of(at, Sought::Time(timestamp))
+        self.place_of(at, Lookup::Time(timestamp))
     }
 
-    fn place_of(&self, at: usize, sought: Sought) -> Option<Place> {
+    fn place_of(&self, at: usize, sought: Lookup) -> Option<ReadPosition> {
         let segment = self.segments.get(at)?;
         let (live, lazy) = match &segment.index {
             SegmentIndex::Live(index, earlier) => (sought.in_index(index), earlier.clone()),
             SegmentIndex::Sealed(cell) => (None, Some((segment.state.bytes, cell.clone()))),
         };
-        Some(Place {
+        Some(ReadPosition {
             dir: self.dir.clone(),
             state: segment.state.clone(),
             file: segment.file.clone(),
@@ -363,7 +363,7 @@ pub(crate) struct SealedIndex {
     pub index: LazyIndex,
 }
 
-impl Place {
+impl ReadPosition {
     /// Path of the segment.
     pub fn path(&self) -> PathBuf {
         self.state.path(&self.dir)

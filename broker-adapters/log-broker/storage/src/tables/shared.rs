@@ -17,7 +17,7 @@ use crate::log::watch::Watchers;
 use crate::segment::buffers::Buffers;
 use crate::tables::partition::SealedIndex;
 use crate::tables::shares::Shares;
-use crate::tables::{Aftermath, Tables};
+use crate::tables::{PendingCleanup, Tables};
 use crate::writer::ENTRY_BYTES_MAX;
 
 /// One open log.
@@ -137,10 +137,10 @@ impl Dirty {
     }
 
     /// Notes what an applied frame left to do.
-    pub fn note_aftermath(&mut self, aftermath: Aftermath) {
-        self.sealed.extend(aftermath.sealed);
-        self.unneeded.extend(aftermath.unneeded);
-        self.unneeded_dirs.extend(aftermath.unneeded_dirs);
+    pub fn note_cleanup(&mut self, pending_cleanup: PendingCleanup) {
+        self.sealed.extend(pending_cleanup.sealed);
+        self.unneeded.extend(pending_cleanup.unneeded);
+        self.unneeded_dirs.extend(pending_cleanup.unneeded_dirs);
     }
 }
 
@@ -174,7 +174,7 @@ impl Shared {
     }
 
     /// Changes the tables.
-    pub fn update(&self, change: impl FnOnce(&mut Tables) -> Aftermath) -> Aftermath {
+    pub fn update(&self, change: impl FnOnce(&mut Tables) -> PendingCleanup) -> PendingCleanup {
         change(&mut self.tables.write().unwrap_or_else(PoisonError::into_inner))
     }
 

@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn what_one_takes_counts_for_him_and_for_all_and_leaves_nothing_behind() {
+    fn usage_counts_per_user_and_in_total_until_released() {
         let (mut shares, shop) = (Shares::default(), Arc::<str>::from("shop"));
         let taken = |count, bytes| Taken { count, bytes };
         shares.take(Some(&shop), taken(1, 10));

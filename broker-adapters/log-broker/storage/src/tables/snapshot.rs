@@ -41,7 +41,7 @@ pub(crate) struct PartitionRecord {
 
 /// A snapshot in progress.
 #[derive(Debug, Default)]
-pub(crate) struct Picture {
+pub(crate) struct Snapshot {
     /// The fully copied topics; `None` for those created after the snapshot began.
     topics: BTreeMap<Arc<str>, Option<TopicRecord>>,
     /// The topic being copied, with its partitions so far.
@@ -52,16 +52,16 @@ pub(crate) struct Picture {
     kept: HashMap<(Arc<str>, u32), PartitionRecord>,
 }
 
-impl Picture {
+impl Snapshot {
     /// Copies all topics in one step.
     pub fn of(topics: &BTreeMap<Arc<str>, Topic>) -> Vec<TopicRecord> {
-        let mut picture = Self::default();
-        picture.look(topics, usize::MAX);
-        picture.finish()
+        let mut snapshot = Self::default();
+        snapshot.copy_step(topics, usize::MAX);
+        snapshot.finish()
     }
 
     /// Copies about `most` more items. Returns whether the snapshot is complete.
-    pub fn look(&mut self, topics: &BTreeMap<Arc<str>, Topic>, most: usize) -> bool {
+    pub fn copy_step(&mut self, topics: &BTreeMap<Arc<str>, Topic>, most: usize) -> bool {
         let mut looks = 0;
         while looks < most {
             let Some((mut record, topic)) = self.next(topics) else {
@@ -71,7 +71,7 @@ impl Picture {
             while looks < most
                 && let Some(partition) = topic.partitions.get(record.partitions.len())
             {
-                let partition = self.look_at(&record, partition);
+                let partition = self.copy_partition(&record, partition);
                 looks += partition.weight();
                 record.partitions.push(partition);
             }
@@ -105,7 +105,7 @@ impl Picture {
     }
 
     /// The next partition of a topic, as it was.
-    fn look_at(&mut self, record: &TopicRecord, partition: &Partition) -> PartitionRecord {
+    fn copy_partition(&mut self, record: &TopicRecord, partition: &Partition) -> PartitionRecord {
         let number = record.partitions.len() as u32;
         let kept = match self.kept.is_empty() {
             true => None,
@@ -137,7 +137,7 @@ impl Picture {
             let current = self.current.take_if(|at| at.name == *name);
             let mut record = current.unwrap_or_else(|| TopicRecord::begin(name, topic));
             for partition in &topic.partitions[record.partitions.len()..] {
-                let partition = self.look_at(&record, partition);
+                let partition = self.copy_partition(&record, partition);
                 record.partitions.push(partition);
             }
             record
@@ -211,7 +211,7 @@ mod tests {
 
     #[derive(Clone, Debug)]
     enum Event {
-        Looks(usize),
+        Copies(usize),
         Changes { topic: u8, partition: u32 },
         IsSet { topic: u8, partitions: u32 },
         IsDeleted { topic: u8 },
@@ -219,7 +219,7 @@ mod tests {
 
     fn event() -> impl Strategy<Value = Event> {
         prop_oneof![
-            (1..8_usize).prop_map(Event::Looks),
+            (1..8_usize).prop_map(Event::Copies),
             (0..6_u8, 0..6_u32).prop_map(|(topic, partition)| Event::Changes { topic, partition }),
             (0..6_u8, 1..7_u32).prop_map(|(topic, partitions)| Event::IsSet { topic, partitions }),
             (0..6_u8).prop_map(|topic| Event::IsDeleted { topic }),
@@ -230,9 +230,9 @@ mod tests {
         let layout = Layout { dir: "/x".into() };
         let name = |topic: &u8| -> Arc<str> { format!("t{topic}").into() };
         match event {
-            Event::Looks(most) => {
-                if let Some(picture) = &mut *tables.picture() {
-                    picture.look(&tables.topics, *most);
+            Event::Copies(most) => {
+                if let Some(snapshot) = &mut *tables.snapshot() {
+                    snapshot.copy_step(&tables.topics, *most);
                 }
             }
             Event::Changes { topic, partition } => {
@@ -258,19 +258,19 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_picture_is_of_the_moment_when_it_was_begun(
+        fn a_snapshot_shows_the_state_at_its_start(
             before in prop::collection::vec(event(), 0..40),
             meanwhile in prop::collection::vec(event(), 0..60),
         ) {
             let mut tables = Tables::default();
             before.iter().for_each(|event| happens(&mut tables, event));
-            let expected = serde_json::to_string(&Picture::of(&tables.topics))?;
-            *tables.picture() = Some(Picture::default());
+            let expected = serde_json::to_string(&Snapshot::of(&tables.topics))?;
+            *tables.snapshot() = Some(Snapshot::default());
             meanwhile.iter().for_each(|event| happens(&mut tables, event));
-            let picture = tables.picture().take();
-            let mut picture = picture.expect("it was begun");
-            while !picture.look(&tables.topics, 3) {}
-            prop_assert_eq!(serde_json::to_string(&picture.finish())?, expected);
+            let snapshot = tables.snapshot().take();
+            let mut snapshot = snapshot.expect("it was begun");
+            while !snapshot.copy_step(&tables.topics, 3) {}
+            prop_assert_eq!(serde_json::to_string(&snapshot.finish())?, expected);
         }
     }
 }

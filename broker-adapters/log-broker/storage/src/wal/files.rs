@@ -24,13 +24,13 @@ pub(crate) struct WalFiles {
     layout: Layout,
     file_bytes: u64,
     /// Held while a file is made, so that the writer waits for one that is nearly there.
-    stock: Mutex<Stock>,
+    pool: Mutex<FilePool>,
     wanted: Mutex<Wanted>,
     wake: Condvar,
 }
 
 #[derive(Default)]
-struct Stock {
+struct FilePool {
     /// Ready, by number.
     ready: BTreeMap<u64, Arc<dyn File>>,
     /// Numbers of files whose frames are all below the last checkpoint.
@@ -52,7 +52,7 @@ impl WalFiles {
             storage,
             layout,
             file_bytes,
-            stock: Mutex::default(),
+            pool: Mutex::default(),
             wanted: Mutex::default(),
             wake: Condvar::new(),
         }
@@ -70,14 +70,14 @@ impl WalFiles {
 
     /// The file of that number, made now if it is not there yet.
     pub fn take(&self, number: u64) -> Result<Arc<dyn File>, DiskError> {
-        let mut stock = lock(&self.stock);
-        match stock.ready.remove(&number) {
+        let mut pool = lock(&self.pool);
+        match pool.ready.remove(&number) {
             Some(file) => Ok(file),
-            None if stock.made >= Some(number) => {
+            None if pool.made >= Some(number) => {
                 let path = self.layout.wal_file(number);
                 self.storage.open(&path, Mode::Write).during("open", &path)
             }
-            None => self.make(&mut stock, number),
+            None => self.make(&mut pool, number),
         }
     }
 
@@ -89,10 +89,10 @@ impl WalFiles {
 
     /// Makes the file of that number ahead of its use.
     pub fn prepare(&self, number: u64) -> Result<(), DiskError> {
-        let mut stock = lock(&self.stock);
-        if stock.made.is_none_or(|made| made < number) {
-            let file = self.make(&mut stock, number)?;
-            stock.ready.insert(number, file);
+        let mut pool = lock(&self.pool);
+        if pool.made.is_none_or(|made| made < number) {
+            let file = self.make(&mut pool, number)?;
+            pool.ready.insert(number, file);
         }
         Ok(())
     }
@@ -102,14 +102,14 @@ impl WalFiles {
         let (dir, bound) = (self.layout.wal(), position / self.file_bytes);
         // Lock before listing the directory. Otherwise a spare that is used meanwhile would be
         // listed again under its old name.
-        let mut stock = lock(&self.stock);
+        let mut pool = lock(&self.pool);
         let names = self.storage.list(&dir).during("list", &dir)?;
         for number in names.iter().filter_map(|name| wal_number(name)) {
-            if number >= bound || stock.spare.contains(&number) {
+            if number >= bound || pool.spare.contains(&number) {
                 continue;
             }
-            if stock.spare.len() < SPARES_MAX {
-                stock.spare.push(number);
+            if pool.spare.len() < SPARES_MAX {
+                pool.spare.push(number);
             } else {
                 let path = self.layout.wal_file(number);
                 self.storage.remove(&path).during("remove", &path)?;
@@ -150,9 +150,9 @@ impl WalFiles {
         }
     }
 
-    fn make(&self, stock: &mut Stock, number: u64) -> Result<Arc<dyn File>, DiskError> {
+    fn make(&self, pool: &mut FilePool, number: u64) -> Result<Arc<dyn File>, DiskError> {
         let (path, dir) = (self.layout.wal_file(number), self.layout.wal());
-        let file = match stock.spare.last() {
+        let file = match pool.spare.last() {
             Some(&spare) => {
                 let from = self.layout.wal_file(spare);
                 // Open first, so that a failure changes nothing.
@@ -161,19 +161,19 @@ impl WalFiles {
                 if file.len().during("measure", &from)? != self.file_bytes {
                     // The log had a different file size before a repair.
                     self.storage.remove(&from).during("remove", &from)?;
-                    stock.spare.pop();
-                    return self.make(stock, number);
+                    pool.spare.pop();
+                    return self.make(pool, number);
                 }
                 // Its old frames name their old positions, so that they are never taken for new.
                 self.storage.rename(&from, &path).during("rename", &from)?;
-                stock.spare.pop();
+                pool.spare.pop();
                 file
             }
             None => self.make_zeroed(&path)?,
         };
         // Before anything in it is acknowledged, its name must be durable.
         self.storage.sync_dir(&dir).during("sync", &dir)?;
-        stock.made = Some(number);
+        pool.made = Some(number);
         Ok(file)
     }
 

@@ -39,7 +39,7 @@ pub(crate) struct Wal {
 /// Why a frame was not made durable.
 pub(crate) enum WalError {
     /// There is no room, or no further file can be opened. The WAL is as before.
-    Passing(DiskError),
+    Transient(DiskError),
     /// Nothing is known about the WAL's end any more.
     Fatal(DiskError),
 }
@@ -47,7 +47,7 @@ pub(crate) enum WalError {
 impl From<DiskError> for WalError {
     fn from(error: DiskError) -> Self {
         if error.may_pass() {
-            Self::Passing(error)
+            Self::Transient(error)
         } else {
             Self::Fatal(error)
         }

@@ -144,7 +144,7 @@ impl<'a> WalScan<'a> {
     }
 
     /// Skips to the next intact frame, and returns whether there is one.
-    pub fn pass_damage(&mut self) -> Result<bool, DiskError> {
+    pub fn skip_damage(&mut self) -> Result<bool, DiskError> {
         let dir = self.layout.wal();
         let names = self.storage.list(&dir).during("list", &dir)?;
         let last = names.iter().filter_map(|name| wal_number(name)).max();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 use super::ahead::Ahead;
-use super::request::{Appended, Place, Run, StepReply};
+use super::request::{Appended, QueuePermits, Run, StepReply};
 use crate::base::error::{AppendError, DiskError, TopicError};
 use crate::batch::{BatchHeader, write_marker};
 use crate::segment::write::SegmentWriter;
@@ -44,7 +44,7 @@ pub(super) struct Joined {
 }
 
 pub(super) enum Answer {
-    Append(oneshot::Sender<Result<Appended, AppendError>>, Place),
+    Append(oneshot::Sender<Result<Appended, AppendError>>, QueuePermits),
     Step(StepReply, Producer),
 }
 

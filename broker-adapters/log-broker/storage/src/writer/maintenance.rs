@@ -12,7 +12,7 @@ use uuid::Uuid;
 use crate::base::error::{AppendError, Context, TransactionError};
 use crate::limits;
 use crate::log::options::LogOptions;
-use crate::tables::Aftermath;
+use crate::tables::PendingCleanup;
 use crate::tables::shared::Shared;
 use crate::tables::transaction::Step;
 use crate::wal::{Entry, WalFiles};
@@ -21,7 +21,7 @@ use crate::writer::retention::expired;
 
 /// When the maintenance thread acts.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct KeeperOptions {
+pub(crate) struct MaintenanceOptions {
     pub checkpoint_bytes: u64,
     pub wal_bytes_max: u64,
     /// How often retention runs, and the longest time between checkpoints.
@@ -41,7 +41,7 @@ enum Due {
     Round,
 }
 
-impl KeeperOptions {
+impl MaintenanceOptions {
     pub fn of(options: &LogOptions) -> Self {
         Self {
             checkpoint_bytes: options.checkpoint_bytes,
@@ -54,10 +54,10 @@ impl KeeperOptions {
 }
 
 /// The maintenance thread of one open log.
-pub(crate) struct Keeper {
+pub(crate) struct Maintenance {
     shared: Arc<Shared>,
     files: Arc<WalFiles>,
-    options: KeeperOptions,
+    options: MaintenanceOptions,
     /// Does not keep the writer alive.
     requests: mpsc::WeakSender<Request>,
     /// Where the WAL ended when the log was opened: the file for what comes next was made then.
@@ -117,11 +117,11 @@ pub(crate) struct Growth {
     pub files: usize,
 }
 
-impl Keeper {
+impl Maintenance {
     pub fn new(
         shared: Arc<Shared>,
         files: Arc<WalFiles>,
-        options: KeeperOptions,
+        options: MaintenanceOptions,
         requests: mpsc::WeakSender<Request>,
         position: u64,
     ) -> Self {
@@ -143,7 +143,7 @@ impl Keeper {
         }
     }
 
-    /// Does what is due until [`Keeper::close`]: the body of a thread.
+    /// Does what is due until [`Maintenance::close`]: the body of a thread.
     pub fn run(&self) {
         let mut next_round = Instant::now() + self.options.interval;
         loop {
@@ -232,7 +232,7 @@ impl Keeper {
         self.progress().closing.get_or_insert_with(Instant::now);
     }
 
-    /// Ends [`Keeper::run`].
+    /// Ends [`Maintenance::run`].
     pub fn close(&self) {
         self.progress().closed = true;
         self.wake.notify_all();
@@ -285,8 +285,8 @@ impl Keeper {
     }
 
     /// Takes note of what an applied frame left to do.
-    pub fn clean_up(&self, aftermath: Aftermath) {
-        self.shared.dirty().note_aftermath(aftermath);
+    pub fn clean_up(&self, pending_cleanup: PendingCleanup) {
+        self.shared.dirty().note_cleanup(pending_cleanup);
     }
 
     /// Drops the segments that retention no longer covers at `now_ms`. Returns how many.

@@ -20,7 +20,7 @@ use tokio::sync::mpsc;
 
 use crate::base::error::{AppendError, DiskError, TransactionError};
 use crate::limits::GROUP_BYTES_MAX;
-use crate::tables::Aftermath;
+use crate::tables::PendingCleanup;
 use crate::tables::checks::check_owner;
 use crate::tables::checks::{check_change, check_compacted, check_trim};
 use crate::tables::groups::{check_commit, new_owner};
@@ -33,10 +33,10 @@ use crate::tables::topic::{Flush, Timestamps};
 use crate::tables::transaction::{Limits, Step};
 use crate::wal::{Entry, Wal};
 use crate::writer::deadlines::Deadlines;
-use crate::writer::maintenance::Keeper;
+use crate::writer::maintenance::Maintenance;
 
 pub use request::Appended;
-pub(crate) use request::{AppendRequest, Place, Request, Run};
+pub(crate) use request::{AppendRequest, QueuePermits, Request, Run};
 
 use group::{Answer, Group, Joined, Waiting, markers, stamp, stamp_time};
 use request::StepReply;
@@ -50,7 +50,7 @@ const SEQUENCE_BYTES_MAX: usize = 24;
 pub(crate) struct Writer {
     pub shared: Arc<Shared>,
     pub wal: Wal,
-    pub keeper: Arc<Keeper>,
+    pub maintenance: Arc<Maintenance>,
     pub deadlines: Arc<Deadlines>,
     /// Wall time in ms.
     pub wall_ms: fn() -> i64,
@@ -130,7 +130,7 @@ impl Writer {
                     }
                     tables.transactions.forget_idle(transactional_ids_ms);
                     tables.forget_idle_producers(producers_ms);
-                    Aftermath::default()
+                    PendingCleanup::default()
                 });
                 let _ = reply.send(old.len());
                 None
@@ -426,10 +426,10 @@ impl Writer {
             return Ok(());
         }
         drop(dirty);
-        self.keeper.checkpoint_soon();
+        self.maintenance.checkpoint_soon();
         let error = std::io::Error::from_raw_os_error(Errno::MFILE.raw_os_error());
         let dir = &self.shared.layout.dir;
-        Err(AppendError::passing(DiskError::new(
+        Err(AppendError::transient(DiskError::new(
             "open another file in",
             dir,
             error,

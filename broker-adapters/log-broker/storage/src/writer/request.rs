@@ -19,13 +19,13 @@ pub(crate) struct AppendRequest {
     /// The appending user, or `None` for this process.
     pub user: Option<Arc<str>>,
     pub reply: oneshot::Sender<Result<Appended, AppendError>>,
-    pub place: Place,
+    pub place: QueuePermits,
 }
 
 /// The queue permits that an append holds until its reply.
 #[derive(Debug)]
 #[expect(dead_code, reason = "held, and never looked at")]
-pub(crate) struct Place {
+pub(crate) struct QueuePermits {
     /// Room for its bytes.
     pub permit: OwnedSemaphorePermit,
     /// The permit for a large append.

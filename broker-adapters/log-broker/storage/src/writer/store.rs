@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::base::error::{AppendError, DiskError};
 use crate::limits::PRODUCERS_MAX;
 use crate::segment::write::SegmentWriter;
-use crate::tables::Aftermath;
+use crate::tables::PendingCleanup;
 use crate::tables::partition::Partition;
 use crate::wal::{Entry, FRAME_HEADER_BYTES, WalError};
 use crate::writer::Writer;
@@ -25,14 +25,14 @@ impl Writer {
             }
             return;
         }
-        self.tell(&group);
+        self.notify_readers(&group);
         if group.producers.has_steps() {
             let deadline_ms = self.shared.tables().transactions.next_deadline_ms();
             self.deadlines.transactions_due(deadline_ms);
         }
         self.bound_producers(group.producers.len());
         group.answer();
-        self.keeper.wal_grew(Growth {
+        self.maintenance.wal_grew(Growth {
             position: self.wal.position(),
             files: self.dirty_files,
         });
@@ -40,18 +40,18 @@ impl Writer {
     }
 
     /// Wakes the readers of the partitions that changed.
-    fn tell(&self, group: &Group) {
+    fn notify_readers(&self, group: &Group) {
         self.shared.version.send_modify(|n| *n += 1);
         let watchers = &self.shared.watchers;
-        watchers.ring(group.ends.keys());
+        watchers.notify(group.ends.keys());
         for entry in &group.entries {
             match entry {
                 Entry::Topic { name, .. } | Entry::TopicDeleted { name, .. } => {
-                    watchers.ring_topic(name);
+                    watchers.notify_topic(name);
                 }
                 Entry::Trim {
                     topic, partition, ..
-                } => watchers.ring([(topic.clone(), *partition)].iter()),
+                } => watchers.notify([(topic.clone(), *partition)].iter()),
                 _ => {}
             }
         }
@@ -64,7 +64,7 @@ impl Writer {
             self.producers_since = 0;
             self.shared.update(|tables| {
                 tables.forget_idle_producers(i64::MIN);
-                Aftermath::default()
+                PendingCleanup::default()
             });
         }
     }
@@ -74,10 +74,10 @@ impl Writer {
         if group.entries.is_empty() {
             return self.wal.sync().map_err(|e| self.failure(e));
         }
-        if self.keeper.lacks_room(self.wal.position()) || self.lacks_files(group) {
+        if self.maintenance.lacks_room(self.wal.position()) || self.lacks_files(group) {
             // What was acknowledged early does not wait for the checkpoint.
             self.wal.sync().map_err(|e| self.failure(e))?;
-            self.keeper.checkpoint()?;
+            self.maintenance.checkpoint()?;
         }
         let wall_ms = (self.wall_ms)();
         let tables = self.shared.tables();
@@ -90,18 +90,18 @@ impl Writer {
         drop(tables);
         self.dirty_files = waiting;
         if waiting > self.waiting_files_max / 2 {
-            self.keeper.checkpoint_soon();
+            self.maintenance.checkpoint_soon();
         }
         let written = written.map_err(|e| self.refusal(e))?;
         let end = self.write_wal(group, wall_ms)?;
         let (shared, files_max) = (&self.shared, self.files_max);
-        let aftermath = shared.update(|tables| {
+        let pending_cleanup = shared.update(|tables| {
             if opened {
                 tables.bound_open_segments(files_max);
             }
             tables.apply(&shared.layout, &group.entries, &written, wall_ms, end)
         });
-        self.keeper.clean_up(aftermath);
+        self.maintenance.clean_up(pending_cleanup);
         Ok(())
     }
 
@@ -137,7 +137,7 @@ impl Writer {
 
     fn failure(&self, error: WalError) -> AppendError {
         match error {
-            WalError::Passing(error) => AppendError::passing(error),
+            WalError::Transient(error) => AppendError::transient(error),
             WalError::Fatal(error) => self.shared.fail(&error),
         }
     }
@@ -145,10 +145,10 @@ impl Writer {
     fn refusal(&self, error: DiskError) -> AppendError {
         if error.is_out_of_files() {
             // A checkpoint closes the files that await it.
-            self.keeper.checkpoint_soon();
+            self.maintenance.checkpoint_soon();
         }
         if error.may_pass() {
-            AppendError::passing(error)
+            AppendError::transient(error)
         } else {
             self.shared.fail(&error)
         }

@@ -5,8 +5,10 @@ use std::collections::BTreeMap;
 use outbox_log_broker::{Cleanup, Log, repair_on};
 
 use crate::compaction::{Keyed, LATER, create, encode, keyed};
-use crate::disk::{Chance, SimDisk};
-use crate::rig::{As, Client, TOPIC, as_producer, committed_values_left, now_ms, open, run, seed};
+use crate::disk::{Rng, SimDisk};
+use crate::rig::{
+    Client, ProducerFields, TOPIC, as_producer, committed_values_left, now_ms, open, run, seed,
+};
 
 #[test]
 fn nothing_is_left_of_transactions_whose_records_are_gone() {
@@ -16,7 +18,7 @@ fn nothing_is_left_of_transactions_whose_records_are_gone() {
     let mut client = Client::begin(&log, "a client");
     for n in 0..300 {
         client.add(&log, &[0]).expect("added");
-        let who = As {
+        let who = ProducerFields {
             producer: client.producer,
             sequence: n,
             transactional: true,
@@ -113,7 +115,7 @@ struct Sent {
 fn send(log: &Log, client: &mut Client, record: &Keyed) {
     client.add(log, &[0]).expect("added");
     let sequence = client.sequences.entry(0).or_default();
-    let who = As {
+    let who = ProducerFields {
         producer: client.producer,
         sequence: *sequence,
         transactional: true,
@@ -140,7 +142,7 @@ fn check(log: &Log, sent: &[Sent], what: &str) {
 fn no_aborted_record_comes_back_wherever_a_compacted_log_is_killed() {
     let seed = seed();
     for round in 0..60 {
-        let mut chance = Chance::new(seed.wrapping_mul(23).wrapping_add(round));
+        let mut rng = Rng::new(seed.wrapping_mul(23).wrapping_add(round));
         let mut disk = SimDisk::default();
         let mut log = open(&disk).expect("opens");
         assert!(create(&log, |o| {
@@ -152,15 +154,15 @@ fn no_aborted_record_comes_back_wherever_a_compacted_log_is_killed() {
         let mut sent = Vec::<Sent>::new();
         for n in 0..120 {
             let what = format!("LOG_SEED={seed}, round {round}, step {n}");
-            let client = chance.below(3) as usize;
-            match chance.below(16) {
+            let client = rng.below(3) as usize;
+            match rng.below(16) {
                 0 => log.checkpoint().expect("saved"),
                 1 => drop(log.forget_idle_producers(now_ms() + 3_600_000)),
                 2 | 3 => drop(log.compact(LATER).expect("runs")),
                 4 => {
-                    disk = match chance.below(2) {
+                    disk = match rng.below(2) {
                         0 => disk.after_kill(),
-                        _ => disk.after_power_loss(&mut chance),
+                        _ => disk.after_power_loss(&mut rng),
                     };
                     log = open(&disk).expect("opens");
                     assert_eq!(log.damage(), None, "{what}");
@@ -168,13 +170,13 @@ fn no_aborted_record_comes_back_wherever_a_compacted_log_is_killed() {
                 5..=9 => {
                     let ended = sent.iter_mut();
                     let ended = ended.filter(|r| r.client == client && r.commits.is_none());
-                    let commits = chance.below(2) == 0;
+                    let commits = rng.below(2) == 0;
                     if ended.map(|r| r.commits = Some(commits)).count() > 0 {
                         clients[client].end(&log, commits).expect("ended");
                     }
                 }
                 _ => {
-                    let (key, value) = (chance.below(5), "x".repeat(chance.below(400) as usize));
+                    let (key, value) = (rng.below(5), "x".repeat(rng.below(400) as usize));
                     let value = format!("{n}-{value}");
                     let record = keyed(&key.to_string(), &value);
                     send(&log, &mut clients[client], &record);

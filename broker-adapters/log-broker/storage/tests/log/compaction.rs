@@ -13,8 +13,8 @@ use outbox_log_broker::{
     TopicOptions, repair_on, verify_on,
 };
 
-use crate::disk::{Chance, SimDisk};
-use crate::rig::{As, Client, TOPIC, as_producer, now_ms, open, options, run, seed};
+use crate::disk::{Rng, SimDisk};
+use crate::rig::{Client, ProducerFields, TOPIC, as_producer, now_ms, open, options, run, seed};
 
 /// Far enough in the future that every segment is old enough.
 pub const LATER: i64 = 10_000_000_000_000;
@@ -134,11 +134,11 @@ fn newest(records: &BTreeMap<i64, Keyed>) -> BTreeMap<i64, Keyed> {
 }
 
 /// Random records with a few distinct keys.
-fn some(chance: &mut Chance, n: usize) -> Vec<Keyed> {
-    let count = 1 + chance.below(5);
+fn some(rng: &mut Rng, n: usize) -> Vec<Keyed> {
+    let count = 1 + rng.below(5);
     let one = |i: u64| {
-        let key = format!("key-{}", chance.below(8));
-        match chance.below(6) {
+        let key = format!("key-{}", rng.below(8));
+        match rng.below(6) {
             0 => tombstone(&key),
             1 => Keyed {
                 key: None,
@@ -146,7 +146,7 @@ fn some(chance: &mut Chance, n: usize) -> Vec<Keyed> {
             },
             _ => keyed(
                 &key,
-                &format!("{n}-{i}-{}", "x".repeat(chance.below(200) as usize)),
+                &format!("{n}-{i}-{}", "x".repeat(rng.below(200) as usize)),
             ),
         }
     };
@@ -158,29 +158,29 @@ fn the_newest_record_of_each_key_stays_at_its_offset_and_the_others_go() {
     let seed = seed();
     for round in 0..40 {
         let what = format!("LOG_SEED={seed}, round {round}");
-        let mut chance = Chance::new(seed.wrapping_mul(17).wrapping_add(round));
+        let mut rng = Rng::new(seed.wrapping_mul(17).wrapping_add(round));
         let mut disk = SimDisk::default();
         let mut log = open(&disk).expect("opens");
         assert!(create(&log, |_| {}));
         let mut all = BTreeMap::new();
         for n in 0..120 {
-            let records = some(&mut chance, n);
+            let records = some(&mut rng, n);
             let first = append(&log, &records).expect("appended");
             all.extend((first..).zip(records));
-            if chance.below(15) == 0 {
+            if rng.below(15) == 0 {
                 let before = log.partition_bytes(TOPIC, 0).expect("there");
                 let freed = log.compact(LATER).unwrap_or_else(|e| panic!("{what}: {e}"));
                 let after = log.partition_bytes(TOPIC, 0).expect("there");
                 assert_eq!(before - after, freed, "{what}");
             }
-            if chance.below(40) == 0 {
+            if rng.below(40) == 0 {
                 disk = disk.after_kill();
                 log = open(&disk).expect("opens");
                 assert_eq!(log.damage(), None, "{what}");
             }
             let (first, end) = log.offsets(TOPIC, 0).expect("there");
             assert_eq!((first, end), (0, all.len() as i64), "{what}");
-            let from = chance.below(end as u64) as i64;
+            let from = rng.below(end as u64) as i64;
             let found = held(&log, from, &what);
             let expected = newest(&all);
             assert!(
@@ -311,7 +311,7 @@ fn what_was_aborted_replaces_nothing_and_an_open_transaction_is_left_alone() {
     let mut sequence = 0;
     let mut transact = |record: Keyed, commits: Option<bool>| {
         client.add(&log, &[0]).expect("added");
-        let who = As {
+        let who = ProducerFields {
             producer: client.producer,
             sequence,
             transactional: true,
@@ -352,7 +352,7 @@ struct Known {
 }
 
 /// Does one thing; returns what is known when it succeeds.
-fn step(log: &Log, now: &Known, n: usize, chance: &mut Chance) -> (Known, bool) {
+fn step(log: &Log, now: &Known, n: usize, rng: &mut Rng) -> (Known, bool) {
     let mut after = now.clone();
     if !now.exists {
         after.exists = true;
@@ -361,13 +361,13 @@ fn step(log: &Log, now: &Known, n: usize, chance: &mut Chance) -> (Known, bool) 
     let end = now
         .first
         .max(now.records.keys().last().map_or(0, |n| n + 1));
-    let done = match chance.below(14) {
+    let done = match rng.below(14) {
         0 => {
             after = Known::default();
             run(log.delete_topic(TOPIC)).is_ok()
         }
         1 if end > now.first => {
-            after.first = now.first + chance.below((end - now.first) as u64) as i64;
+            after.first = now.first + rng.below((end - now.first) as u64) as i64;
             after.records = now.records.clone().split_off(&after.first);
             run(log.trim(TOPIC, 0, after.first)).is_ok()
         }
@@ -376,7 +376,7 @@ fn step(log: &Log, now: &Known, n: usize, chance: &mut Chance) -> (Known, bool) 
         // The segment that is appended to is closed.
         5 => log.forget_idle_producers(now_ms() + 3_600_000).is_ok(),
         _ => {
-            let records = some(chance, n);
+            let records = some(rng, n);
             after.records.extend((end..).zip(records.clone()));
             append(log, &records).is_ok()
         }
@@ -405,19 +405,19 @@ fn holds(log: &Log, known: &Known, what: &str) -> bool {
 fn compaction_loses_nothing_wherever_the_power_goes() {
     let seed = seed();
     for operation in 1..160 {
-        let mut chance = Chance::new(seed.wrapping_mul(19).wrapping_add(operation));
+        let mut rng = Rng::new(seed.wrapping_mul(19).wrapping_add(operation));
         let mut disk = SimDisk::default();
         let (mut now, mut tried) = (Known::default(), Known::default());
         for life in 0..5 {
             let what = format!("LOG_SEED={seed}, operation {operation}, life {life}");
             disk.power_off_after(match life {
                 0 => operation,
-                _ => 1 + chance.below(120),
+                _ => 1 + rng.below(120),
             });
             if let Ok(log) = open(&disk) {
                 assert_eq!(log.damage(), None, "{what}");
                 for n in 0..80 {
-                    let (after, done) = step(&log, &now, life * 100 + n, &mut chance);
+                    let (after, done) = step(&log, &now, life * 100 + n, &mut rng);
                     tried = after;
                     if !done {
                         break;
@@ -425,7 +425,7 @@ fn compaction_loses_nothing_wherever_the_power_goes() {
                     now = tried.clone();
                 }
             }
-            disk = disk.after_power_loss(&mut chance);
+            disk = disk.after_power_loss(&mut rng);
             let log = open(&disk.after_kill()).unwrap_or_else(|e| panic!("{what}: {e}"));
             assert_eq!(log.damage(), None, "{what}");
             if holds(&log, &tried, &what) {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use outbox_log_broker::{AppendError, FetchError, Log, LogOptions, OpenError};
 
-use crate::disk::{Chance, SimDisk};
+use crate::disk::{Rng, SimDisk};
 use crate::rig::{Known, TOPIC, append, create_topic, open, options, seed, values};
 
 /// A killed log with this many appends after its last checkpoint, and what its user knows.
@@ -147,22 +147,22 @@ fn a_wal_file_that_is_gone_from_the_middle_is_reported() {
 #[test]
 fn a_flipped_bit_anywhere_is_never_served() {
     let seed = seed();
-    let mut chance = Chance::new(seed);
+    let mut rng = Rng::new(seed);
     for round in 0..400 {
         let what = format!("LOG_SEED={seed}, round {round}");
-        let (mut disk, known) = killed_log(1 + chance.below(12) as usize);
-        if chance.below(2) == 0 {
+        let (mut disk, known) = killed_log(1 + rng.below(12) as usize);
+        if rng.below(2) == 0 {
             // All of it below a checkpoint.
             drop(open(&disk).expect("opens"));
             disk = disk.after_kill();
         }
         let paths = disk.paths("/log/");
-        let path = &paths[chance.below(paths.len() as u64) as usize];
+        let path = &paths[rng.below(paths.len() as u64) as usize];
         let what = format!("{what}, {}", path.display());
         let mut is_other_format = false;
         disk.tamper(path, |bytes| {
             if !bytes.is_empty() {
-                let bit = chance.below(bytes.len() as u64 * 8) as usize;
+                let bit = rng.below(bytes.len() as u64 * 8) as usize;
                 bytes[bit / 8] ^= 1 << (bit % 8);
             }
             is_other_format = path.ends_with("state") && !bytes.starts_with(b"outbox-log-state 2 ");

@@ -12,9 +12,9 @@ const SECTOR_BYTES: usize = 512;
 
 /// A small random generator whose seed determines the whole run.
 #[derive(Clone, Debug)]
-pub struct Chance(u64);
+pub struct Rng(u64);
 
-impl Chance {
+impl Rng {
     pub fn new(seed: u64) -> Self {
         Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1)
     }
@@ -167,22 +167,22 @@ impl SimDisk {
 
     /// The disk after a power loss. Each unsynced sector and directory change is randomly kept or
     /// lost, in the order of writing.
-    pub fn after_power_loss(&self, chance: &mut Chance) -> Self {
+    pub fn after_power_loss(&self, rng: &mut Rng) -> Self {
         let sim = self.sim();
-        let keep_all = chance.below(4);
+        let keep_all = rng.below(4);
         let mut names = sim.durable_names.clone();
         for changes in sim.name_changes.values() {
             let kept = match keep_all {
                 0 => 0,
                 1 => changes.len(),
-                _ => chance.below(changes.len() as u64 + 1) as usize,
+                _ => rng.below(changes.len() as u64 + 1) as usize,
             };
             changes[..kept].iter().for_each(|c| c.apply(&mut names));
         }
         let files = sim.files.iter().map(|(&n, file)| {
             let mut bytes = file.durable.clone();
             for change in &file.unsynced {
-                change.apply_torn(&mut bytes, keep_all, chance);
+                change.apply_torn(&mut bytes, keep_all, rng);
             }
             (n, Inode::whole(bytes))
         });
@@ -349,12 +349,12 @@ impl Change {
         }
     }
 
-    fn apply_torn(&self, bytes: &mut Vec<u8>, keep_all: u64, chance: &mut Chance) {
+    fn apply_torn(&self, bytes: &mut Vec<u8>, keep_all: u64, rng: &mut Rng) {
         match self {
             _ if keep_all == 0 => {}
             _ if keep_all == 1 => self.apply(bytes),
             Self::Len(len) => {
-                if chance.below(2) == 0 {
+                if rng.below(2) == 0 {
                     bytes.resize(*len, 0);
                 }
             }
@@ -363,7 +363,7 @@ impl Change {
                 while from < data.len() {
                     let sector_end = (at + from) / SECTOR_BYTES * SECTOR_BYTES + SECTOR_BYTES;
                     let to = data.len().min(sector_end - at);
-                    if chance.below(2) == 0 {
+                    if rng.below(2) == 0 {
                         write(bytes, at + from, &data[from..to]);
                     }
                     from = to;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use outbox_log_broker::batch::Records;
 use outbox_log_broker::{Flush, Log, LogOptions, Timestamps, TopicOptions};
 
-use crate::disk::{Chance, SimDisk};
+use crate::disk::{Rng, SimDisk};
 use crate::rig::{append_to, now_ms, open, options, run, seed, values_of};
 
 const SYNC: &str = "sync";
@@ -58,10 +58,10 @@ impl Known {
 }
 
 /// Appends to either topic until the power fails.
-fn work(log: &Log, sync: &mut Known, lazy: &mut Known, name: &str, chance: &mut Chance) {
+fn work(log: &Log, sync: &mut Known, lazy: &mut Known, name: &str, rng: &mut Rng) {
     for n in 0..60 {
-        let value = format!("{name}-{n}-{}", "x".repeat(chance.below(900) as usize));
-        let is_sync = chance.below(3) == 0;
+        let value = format!("{name}-{n}-{}", "x".repeat(rng.below(900) as usize));
+        let is_sync = rng.below(3) == 0;
         let (known, topic) = match is_sync {
             true => (&mut *sync, SYNC),
             false => (&mut *lazy, ASYNC),
@@ -71,7 +71,7 @@ fn work(log: &Log, sync: &mut Known, lazy: &mut Known, name: &str, chance: &mut 
             return;
         }
         known.acknowledged = known.tried.len();
-        let checkpoint = chance.below(12) == 0;
+        let checkpoint = rng.below(12) == 0;
         if checkpoint && log.checkpoint().is_err() {
             return;
         }
@@ -87,26 +87,26 @@ fn work(log: &Log, sync: &mut Known, lazy: &mut Known, name: &str, chance: &mut 
 fn a_power_loss_takes_only_the_end_of_async_topics_and_a_kill_takes_nothing() {
     let seed = seed();
     for operation in 1..160 {
-        let mut chance = Chance::new(seed.wrapping_mul(13).wrapping_add(operation));
+        let mut rng = Rng::new(seed.wrapping_mul(13).wrapping_add(operation));
         let mut disk = SimDisk::default();
         let (mut sync, mut lazy) = (Known::default(), Known::default());
         for life in 0..5 {
             let what = format!("LOG_SEED={seed}, operation {operation}, life {life}");
             disk.power_off_after(match life {
                 0 => operation,
-                _ => 1 + chance.below(80),
+                _ => 1 + rng.below(80),
             });
             if let Ok(log) = open(&disk) {
                 assert_eq!(log.damage(), None, "{what}");
                 if create_both(&log) {
-                    work(&log, &mut sync, &mut lazy, &format!("{life}"), &mut chance);
+                    work(&log, &mut sync, &mut lazy, &format!("{life}"), &mut rng);
                 }
             }
             // Sometimes only the process is killed.
-            let killed = chance.below(3) == 0;
+            let killed = rng.below(3) == 0;
             disk = match killed {
                 true => disk.after_kill(),
-                false => disk.after_power_loss(&mut chance),
+                false => disk.after_power_loss(&mut rng),
             };
             let log = open(&disk.after_kill()).unwrap_or_else(|e| panic!("{what}: {e}"));
             assert_eq!(log.damage(), None, "{what}");

@@ -19,7 +19,7 @@ use outbox_log_broker::{
     verify_on,
 };
 
-use crate::disk::{Chance, SimDisk};
+use crate::disk::{Rng, SimDisk};
 use crate::fixture::{DIR, seal_state, seal_wal, unpack, wal_seed};
 use crate::rig::{committed_values, encode, now_ms, open, run, seed, values_of};
 
@@ -240,7 +240,7 @@ fn upgrade_survives_a_crash_at_every_operation() {
         assert_eq!(committed.map(|c| c.next_offset), Some(3), "{what}");
         assert_eq!(duplicates(publish(&log, 3, 9, &[(9, 0)])), [0], "{what}");
     };
-    let (mut chance, mut formats) = (Chance::new(seed()), [0, 0]);
+    let (mut rng, mut formats) = (Rng::new(seed()), [0, 0]);
     for operations in 0.. {
         let what = format!("LOG_SEED={}, operation {operations}", seed());
         let disk = disk_with(SMALL);
@@ -248,7 +248,7 @@ fn upgrade_survives_a_crash_at_every_operation() {
         let opened = open(&disk).is_ok();
         for crashed in [
             disk.after_kill(),
-            disk.after_power_loss(&mut chance),
+            disk.after_power_loss(&mut rng),
             disk.after_worst_power_loss(),
         ] {
             formats[usize::from(has_format(&crashed, 2))] += 1;

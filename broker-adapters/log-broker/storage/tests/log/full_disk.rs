@@ -118,9 +118,9 @@ fn after_a_failed_sync_nothing_is_accepted_until_the_log_is_opened_again() {
         let log = open(&disk).expect("opens");
         known.check(&log, failing);
         known.settle(&log);
-        let mut chance = crate::disk::Chance::new(0);
+        let mut rng = crate::disk::Rng::new(0);
         for _ in 0..20 {
-            let lost = disk.after_power_loss(&mut chance);
+            let lost = disk.after_power_loss(&mut rng);
             known.check(&open(&lost).expect("opens"), failing);
         }
     }

@@ -9,7 +9,7 @@ use outbox_log_broker::{
     Batches, FetchBytes, FetchError, Fetched, FileRange, Isolation, Log, LogOptions, TopicOptions,
 };
 
-use crate::disk::Chance;
+use crate::disk::Rng;
 use crate::rig::{Client, TOPIC, append_of, run, seed};
 
 const MOST: usize = 1 << 20;
@@ -19,7 +19,7 @@ fn open(dir: &Path) -> Arc<Log> {
 }
 
 /// A log with some segments of batches of all sizes; returns the offset after them.
-fn fill(log: &Log, chance: &mut Chance) -> i64 {
+fn fill(log: &Log, rng: &mut Rng) -> i64 {
     let options = TopicOptions {
         partitions: 1,
         segment_bytes: 300_000,
@@ -28,9 +28,9 @@ fn fill(log: &Log, chance: &mut Chance) -> i64 {
     run(log.create_topic(TOPIC, options)).expect("created");
     let mut end = 0;
     for _ in 0..150 {
-        let records = 1 + chance.below(5);
-        let size = |chance: &mut Chance| 1 + chance.below(6_000) as usize;
-        let values: Vec<String> = (0..records).map(|_| "v".repeat(size(chance))).collect();
+        let records = 1 + rng.below(5);
+        let size = |rng: &mut Rng| 1 + rng.below(6_000) as usize;
+        let values: Vec<String> = (0..records).map(|_| "v".repeat(size(rng))).collect();
         run(log.append(append_of(&[(0, values)]))).expect("appended");
         end += records as i64;
     }
@@ -64,11 +64,11 @@ fn bytes(batches: &Batches) -> Bytes {
 }
 
 /// Checks that both kinds of fetch agree. Returns how many results were file ranges.
-fn compare(log: &Log, end: i64, (seed, chance): (u64, &mut Chance), isolation: Isolation) -> usize {
+fn compare(log: &Log, end: i64, (seed, rng): (u64, &mut Rng), isolation: Isolation) -> usize {
     let mut stayed = 0;
     for _ in 0..300 {
-        let offset = chance.below(end as u64 + 1) as i64;
-        let most = 1 + chance.below(400_000) as usize;
+        let offset = rng.below(end as u64 + 1) as i64;
+        let most = 1 + rng.below(400_000) as usize;
         let read = log.fetch_isolated(TOPIC, 0, offset, most, isolation);
         let read = read.expect("fetched");
         let found = in_file(log, offset, most, isolation);
@@ -87,25 +87,25 @@ fn compare(log: &Log, end: i64, (seed, chance): (u64, &mut Chance), isolation: I
 #[test]
 fn what_stays_in_its_file_is_what_would_be_read() {
     let seed = seed();
-    let (dir, mut chance) = (tempfile::tempdir().expect("a folder"), Chance::new(seed));
+    let (dir, mut rng) = (tempfile::tempdir().expect("a folder"), Rng::new(seed));
     let log = open(dir.path());
-    let end = fill(&log, &mut chance);
-    let stayed = compare(&log, end, (seed, &mut chance), Isolation::Uncommitted);
+    let end = fill(&log, &mut rng);
+    let stayed = compare(&log, end, (seed, &mut rng), Isolation::Uncommitted);
     assert!(stayed > 100, "{stayed} of 300 stayed in their file");
     // An open transaction ends what readers of committed records get, in the midst of a segment.
     let mut client = Client::begin(&log, "payments");
     client.add(&log, &[0]).expect("added");
     client.send(&log, 0, "undecided").expect("sent");
     run(log.append(append_of(&[(0, vec!["v".repeat(70_000)])]))).expect("appended");
-    compare(&log, end, (seed, &mut chance), Isolation::Committed);
+    compare(&log, end, (seed, &mut rng), Isolation::Committed);
 }
 
 #[test]
 fn what_this_process_has_not_checked_is_read_once_and_checked_then() {
     let dir = tempfile::tempdir().expect("a folder");
-    let mut chance = Chance::new(1);
+    let mut rng = Rng::new(1);
     let log = open(dir.path());
-    fill(&log, &mut chance);
+    fill(&log, &mut rng);
     log.close();
     drop(log);
     let log = open(dir.path());
@@ -149,9 +149,9 @@ fn a_large_batch_is_read_only_for_who_may_wait_for_it() {
 #[test]
 fn damage_that_is_there_before_the_first_look_is_never_sent() {
     let dir = tempfile::tempdir().expect("a folder");
-    let mut chance = Chance::new(2);
+    let mut rng = Rng::new(2);
     let log = open(dir.path());
-    fill(&log, &mut chance);
+    fill(&log, &mut rng);
     log.close();
     drop(log);
     flip(&first_segment(dir.path()), 100_000);
@@ -177,9 +177,9 @@ fn damage_that_is_there_before_the_first_look_is_never_sent() {
 #[test]
 fn what_is_held_stays_when_its_segment_goes() {
     let dir = tempfile::tempdir().expect("a folder");
-    let mut chance = Chance::new(3);
+    let mut rng = Rng::new(3);
     let log = open(dir.path());
-    let end = fill(&log, &mut chance);
+    let end = fill(&log, &mut rng);
     let all = Isolation::Uncommitted;
     let mut held = range(in_file(&log, 0, MOST, all)).expect("it was just appended");
     let before = held.read(MOST).expect("read");

@@ -10,7 +10,7 @@ use outbox_log_broker::{
     Append, AppendError, File, Log, Mode, OpenError, Slice, Storage, Wanted, verify_on,
 };
 
-use crate::disk::{Chance, SimDisk};
+use crate::disk::{Rng, SimDisk};
 use crate::rig::{TOPIC, append, create_topic, now_ms, open, run, seed, values};
 
 fn filled() -> (SimDisk, std::sync::Arc<Log>) {
@@ -43,12 +43,12 @@ fn a_whole_log_verifies_and_every_flipped_bit_in_its_segments_is_found() {
         assert_eq!(verified.frames > 0, rest, "{verified:?}");
     }
     let seed = seed();
-    let mut chance = Chance::new(seed);
+    let mut rng = Rng::new(seed);
     for path in disk.paths("/topics/") {
         for _ in 0..20 {
             let disk = disk.after_kill();
             let bits = disk.read(&path).len() as u64 * 8;
-            let bit = chance.below(bits) as usize;
+            let bit = rng.below(bits) as usize;
             disk.tamper(&path, |bytes| bytes[bit / 8] ^= 1 << (bit % 8));
             let what = format!("LOG_SEED={seed}, bit {bit} of {}", path.display());
             let before: Vec<_> = disk
@@ -107,7 +107,7 @@ fn in_leader_epoch(segment: &[u8], byte: usize) -> bool {
 fn a_view_shows_what_another_one_has_appended_and_changes_nothing() {
     let (disk, log) = filled();
     for round in 0..3 {
-        let readable = Arc::new(OnlyToRead(disk.clone()));
+        let readable = Arc::new(ReadOnlyDisk(disk.clone()));
         let view = Log::view_on(readable, "/log").expect("seen");
         assert_eq!(view.damage(), None);
         for partition in 0..2 {
@@ -181,9 +181,9 @@ impl Storage for Busy {
 
 /// A disk that forbids changes. Comparing its contents would not work, because the viewed log
 /// preallocates files in the background.
-struct OnlyToRead(SimDisk);
+struct ReadOnlyDisk(SimDisk);
 
-impl Storage for OnlyToRead {
+impl Storage for ReadOnlyDisk {
     fn create_dir(&self, dir: &Path) -> io::Result<()> {
         panic!("{} is created", dir.display())
     }
@@ -270,7 +270,7 @@ fn records_are_found_by_key_and_by_header() {
 }
 
 #[test]
-fn a_log_whose_segments_were_closed_by_age_is_whole_to_whoever_looks_at_it() {
+fn a_view_is_complete_after_segments_were_closed_by_age() {
     let disk = SimDisk::default();
     let log = open(&disk).expect("opens");
     create_topic(&log, 1).expect("created");

@@ -108,7 +108,7 @@ fn a_damaged_marker_of_an_abort_hides_no_transaction_that_was_committed_later() 
 }
 
 #[test]
-fn who_reads_behind_a_batch_whose_length_is_damaged_is_told() {
+fn a_read_after_a_batch_with_a_corrupt_length_fails() {
     let (disk, segment, places) = closed_log(|log| {
         ["a", "b", "c"].iter().for_each(|value| plain(log, value));
     });

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use outbox_log_broker::{Log, LogOptions, OffsetCommit, TopicOptions, repair_on, verify_on};
 
-use crate::disk::{Chance, SimDisk};
+use crate::disk::{Rng, SimDisk};
 use crate::repair::find;
 use crate::rig::{
     Client, TOPIC, append, append_to, committed_values, create_topic, open, options, run, values_of,
@@ -49,7 +49,7 @@ fn last_place_of(disk: &SimDisk, text: &[u8]) -> (PathBuf, usize) {
 /// changed.
 fn damaged(disk: &SimDisk, (wal, at): &(PathBuf, usize)) -> Vec<(String, SimDisk)> {
     let lost = (0..24).map(|seed| {
-        let disk = disk.after_power_loss(&mut Chance::new(seed));
+        let disk = disk.after_power_loss(&mut Rng::new(seed));
         (format!("power loss, seed {seed}"), disk)
     });
     let mut disks = vec![("killed".to_owned(), disk.after_kill())];
@@ -137,10 +137,10 @@ fn a_transaction_whose_end_is_lost_does_not_end_with_the_next_one() {
             let what = format!("{what}, commits: {commits}");
             let (log, lost) = repaired(&disk, &what);
             let has_first = has_first(&log, &["second"], &what);
-            let is_told = lost.contains("transaction of \"shop\"");
+            let is_notified = lost.contains("transaction of \"shop\"");
             match commits {
                 false => assert!(!has_first, "{what}"),
-                true => assert_eq!(is_told, !has_first, "{what}: {lost}"),
+                true => assert_eq!(is_notified, !has_first, "{what}: {lost}"),
             }
             assert!(has_first || !commits || what.contains("power"), "{what}");
             log.close();

@@ -88,7 +88,7 @@ fn the_files_of_an_append_that_has_taken_all_are_given_back() {
 }
 
 #[test]
-fn who_writes_to_more_partitions_than_there_are_files_waits_and_is_not_refused() {
+fn writes_to_more_partitions_than_open_files_wait_and_succeed() {
     const AT_ONCE: u32 = OPEN_SEGMENTS as u32 / 2;
     let disk = SimDisk::default();
     let log = wide(&disk, 24 * AT_ONCE);

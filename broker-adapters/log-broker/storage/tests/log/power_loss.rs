@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 
 use outbox_log_broker::{AppendError, Log, OffsetCommit};
 
-use crate::disk::{Chance, SimDisk};
+use crate::disk::{Rng, SimDisk};
 use crate::rig::{Known, TOPIC, append, append_of, create_topic, open, publish, run, seed, values};
 
 /// Appends until the power fails, at most `steps` times.
-fn work(log: &Log, known: &mut Known, name: &str, steps: usize, chance: &mut Chance) {
+fn work(log: &Log, known: &mut Known, name: &str, steps: usize, rng: &mut Rng) {
     for n in 0..steps {
-        let mut parts = vec![(chance.below(2) as u32, vec![format!("{name}-{n}")])];
-        if chance.below(3) == 0 {
-            let large = "x".repeat(chance.below(4000) as usize);
+        let mut parts = vec![(rng.below(2) as u32, vec![format!("{name}-{n}")])];
+        if rng.below(3) == 0 {
+            let large = "x".repeat(rng.below(4000) as usize);
             parts.push((
                 2,
                 vec![format!("{name}-{n}-{large}"), format!("{name}-{n}-second")],
@@ -24,7 +24,7 @@ fn work(log: &Log, known: &mut Known, name: &str, steps: usize, chance: &mut Cha
         if result.is_err() {
             return;
         }
-        if chance.below(8) == 0 && log.checkpoint().is_err() {
+        if rng.below(8) == 0 && log.checkpoint().is_err() {
             return;
         }
     }
@@ -34,7 +34,7 @@ fn work(log: &Log, known: &mut Known, name: &str, steps: usize, chance: &mut Cha
 fn no_acknowledged_record_is_lost_wherever_the_power_goes() {
     let seed = seed();
     for operation in 1..160 {
-        let mut chance = Chance::new(seed.wrapping_add(operation));
+        let mut rng = Rng::new(seed.wrapping_add(operation));
         let what = format!("LOG_SEED={seed}, operation {operation}");
         let mut disk = SimDisk::default();
         let mut known = Known::default();
@@ -44,16 +44,16 @@ fn no_acknowledged_record_is_lost_wherever_the_power_goes() {
             let at = if life == 0 {
                 operation
             } else {
-                1 + chance.below(60)
+                1 + rng.below(60)
             };
             disk.power_off_after(at);
             if let Ok(log) = open(&disk) {
                 assert_eq!(log.damage(), None, "{what}, life {life}");
                 if create_topic(&log, 3).is_ok() {
-                    work(&log, &mut known, &format!("{life}"), 60, &mut chance);
+                    work(&log, &mut known, &format!("{life}"), 60, &mut rng);
                 }
             }
-            disk = disk.after_power_loss(&mut chance);
+            disk = disk.after_power_loss(&mut rng);
             check(&disk, &mut known, &format!("{what}, life {life}"));
         }
     }
@@ -76,14 +76,14 @@ fn check(disk: &SimDisk, known: &mut Known, what: &str) {
 }
 
 /// Appends several at a time, each in order after those before it, until the power fails.
-fn work_together(log: &Log, known: &mut Known, name: &str, chance: &mut Chance) {
+fn work_together(log: &Log, known: &mut Known, name: &str, rng: &mut Rng) {
     for round in 0..12 {
         let appends: Vec<_> = (0..12)
             .map(|n| {
                 // Up to some ten times what is written in one part.
-                let large = "x".repeat([0, 40, 3000][chance.below(3) as usize]);
+                let large = "x".repeat([0, 40, 3000][rng.below(3) as usize]);
                 let value = format!("{name}-{round}-{n}-{large}");
-                [(chance.below(3) as u32, vec![value])]
+                [(rng.below(3) as u32, vec![value])]
             })
             .collect();
         let answers = run(async {
@@ -113,19 +113,19 @@ fn work_together(log: &Log, known: &mut Known, name: &str, chance: &mut Chance) 
 fn large_appends_that_are_overtaken_are_whole_and_in_order_wherever_the_power_goes() {
     let seed = seed();
     for operation in 1..200 {
-        let mut chance = Chance::new(seed.wrapping_mul(17).wrapping_add(operation));
+        let mut rng = Rng::new(seed.wrapping_mul(17).wrapping_add(operation));
         let what = format!("LOG_SEED={seed}, operation {operation}");
         let mut disk = SimDisk::default();
         let mut known = Known::default();
         for life in 0..3 {
-            disk.power_off_after(operation + chance.below(30));
+            disk.power_off_after(operation + rng.below(30));
             if let Ok(log) = open(&disk) {
                 assert_eq!(log.damage(), None, "{what}, life {life}");
                 if create_topic(&log, 3).is_ok() {
-                    work_together(&log, &mut known, &format!("{life}"), &mut chance);
+                    work_together(&log, &mut known, &format!("{life}"), &mut rng);
                 }
             }
-            disk = disk.after_power_loss(&mut chance);
+            disk = disk.after_power_loss(&mut rng);
             check(&disk, &mut known, &format!("{what}, life {life}"));
         }
     }
@@ -135,20 +135,20 @@ fn large_appends_that_are_overtaken_are_whole_and_in_order_wherever_the_power_go
 fn a_publisher_that_tries_again_after_each_power_loss_is_stored_once_and_in_order() {
     let seed = seed();
     for round in 0..60 {
-        let mut chance = Chance::new(seed.wrapping_mul(31).wrapping_add(round));
+        let mut rng = Rng::new(seed.wrapping_mul(31).wrapping_add(round));
         let what = format!("LOG_SEED={seed}, round {round}");
         let mut disk = SimDisk::default();
         let mut next = 1;
         let mut epoch = 0;
         while next <= 60 {
             epoch += 1;
-            disk.power_off_after(30 + chance.below(80));
+            disk.power_off_after(30 + rng.below(80));
             if let Ok(log) = open(&disk)
                 && create_topic(&log, 1).is_ok()
             {
-                publish_from(&log, epoch, &mut next, &mut chance);
+                publish_from(&log, epoch, &mut next, &mut rng);
             }
-            disk = disk.after_power_loss(&mut chance);
+            disk = disk.after_power_loss(&mut rng);
         }
         let log = open(&disk).expect("opens");
         let expected: Vec<_> = (1..next).map(|n| format!("seq-{n}")).collect();
@@ -161,9 +161,9 @@ fn a_publisher_that_tries_again_after_each_power_loss_is_stored_once_and_in_orde
 }
 
 /// As a relay does: a batch of a few, those already stored left out, until the power fails.
-fn publish_from(log: &Log, epoch: i64, next: &mut i64, chance: &mut Chance) {
+fn publish_from(log: &Log, epoch: i64, next: &mut i64, rng: &mut Rng) {
     loop {
-        let last = *next + chance.below(5) as i64;
+        let last = *next + rng.below(5) as i64;
         let mut seqs: Vec<i64> = (*next..=last).collect();
         while !seqs.is_empty() {
             match publish(log, epoch, &seqs) {

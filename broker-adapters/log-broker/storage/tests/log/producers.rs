@@ -7,8 +7,8 @@ use outbox_log_broker::{Append, AppendError, Appended, Log, LogOptions, Producer
 
 use crate::disk::SimDisk;
 use crate::rig::{
-    As, Client, TOPIC, append, append_as, committed_values, create_topic, now_ms, open, options,
-    produce, run, values,
+    Client, ProducerFields, TOPIC, append, append_as, committed_values, create_topic, now_ms, open,
+    options, produce, run, values,
 };
 
 fn texts(from: i32, count: i32) -> Vec<String> {
@@ -28,8 +28,8 @@ fn send(log: &Log, producer: Producer, first: i32, count: i32) -> Result<Appende
     produce(log, plain(producer, first), 0, &texts(first, count))
 }
 
-fn plain(producer: Producer, sequence: i32) -> As {
-    As {
+fn plain(producer: Producer, sequence: i32) -> ProducerFields {
+    ProducerFields {
         producer,
         sequence,
         transactional: false,
@@ -297,7 +297,7 @@ fn what_a_batch_says_about_its_producer_must_make_sense() {
         ..producer
     };
     refused(append_as(plain(no_epoch, 0), 0, &texts(0, 1)));
-    let nobody = As {
+    let nobody = ProducerFields {
         producer: Producer { id: -1, epoch: -1 },
         sequence: -1,
         transactional: true,
@@ -371,7 +371,7 @@ fn records_that_take_the_numbers_of_an_aborted_transaction_are_not_taken_for_sto
         vec!["new".to_owned()],
         vec!["new".to_owned(), "newer".to_owned()],
     ] {
-        let who = As {
+        let who = ProducerFields {
             producer: client.producer,
             sequence: 0,
             transactional: true,

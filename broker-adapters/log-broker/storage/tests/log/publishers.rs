@@ -62,7 +62,7 @@ fn a_publisher_belongs_to_its_maker_also_after_a_kill_and_a_checkpoint() {
 }
 
 #[test]
-fn nobody_waits_for_a_stranger_who_names_his_publisher_or_him() {
+fn another_user_cannot_delay_a_publisher_by_naming_it_or_its_owner() {
     let log = open(&SimDisk::default()).expect("opens");
     create_topic(&log, 1).expect("created");
     publish_as(&log, "shop", PUBLISHER, 1).expect("stored");

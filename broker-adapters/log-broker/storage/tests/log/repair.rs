@@ -8,7 +8,7 @@ use outbox_log_broker::{
     Log, LogOptions, OffsetCommit, OpenError, TopicOptions, repair_on, verify_on,
 };
 
-use crate::disk::{Chance, SimDisk};
+use crate::disk::{Rng, SimDisk};
 use crate::lost_frames::last_place;
 use crate::rig::{Client, Known, TOPIC, append, create_topic, open, options, publish, run};
 
@@ -251,7 +251,7 @@ fn what_only_the_wal_has_is_brought_back_as_well() {
     let commits = [OffsetCommit::new(TOPIC.into(), 0, 3)];
     run(log.commit("group", &commits)).expect("committed");
     for seed in 0..20 {
-        let disk = disk.after_power_loss(&mut Chance::new(seed));
+        let disk = disk.after_power_loss(&mut Rng::new(seed));
         // The name of a field that only producers need.
         disk.tamper(Path::new(STATE), |state| {
             let at = find(state, "\"recent\"") + 1;
@@ -262,7 +262,7 @@ fn what_only_the_wal_has_is_brought_back_as_well() {
         let lost = repaired.expect("something to do").lost;
         // What is no longer sure, and open transactions.
         assert_eq!(lost.len(), 2, "{what}: {lost:?}");
-        let disk = disk.after_power_loss(&mut Chance::new(seed));
+        let disk = disk.after_power_loss(&mut Rng::new(seed));
         let log = open(&disk).expect(&what);
         known.check(&log, &what);
         let committed = log.committed("group", TOPIC, 0).expect("there");

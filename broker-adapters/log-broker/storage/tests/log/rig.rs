@@ -78,19 +78,19 @@ pub fn encode(buffer: &mut Vec<u8>, values: &[String], timestamp: i64) -> usize 
 
 /// The producer fields of a batch.
 #[derive(Clone, Copy, Debug)]
-pub struct As {
+pub struct ProducerFields {
     pub producer: Producer,
     pub sequence: i32,
     pub transactional: bool,
 }
 
 /// An append of one batch to a partition, by a producer.
-pub fn append_as(who: As, partition: u32, values: &[String]) -> Append {
+pub fn append_as(who: ProducerFields, partition: u32, values: &[String]) -> Append {
     as_producer(append_of(&[(partition, values.to_vec())]), who)
 }
 
 /// The same append of one batch, by a producer.
-pub fn as_producer(mut append: Append, who: As) -> Append {
+pub fn as_producer(mut append: Append, who: ProducerFields) -> Append {
     let batch = &mut append.buffer;
     let attributes: i16 = if who.transactional { 0x10 } else { 0 };
     batch[21..23].copy_from_slice(&attributes.to_be_bytes());
@@ -105,7 +105,7 @@ pub fn as_producer(mut append: Append, who: As) -> Append {
 /// Appends one batch to a partition, by a producer.
 pub fn produce(
     log: &Log,
-    who: As,
+    who: ProducerFields,
     partition: u32,
     values: &[String],
 ) -> Result<Appended, AppendError> {
@@ -144,7 +144,7 @@ impl Client {
     /// Sends one value.
     pub fn send(&mut self, log: &Log, partition: u32, value: &str) -> Result<(), AppendError> {
         let sequence = self.sequences.entry(partition).or_default();
-        let who = As {
+        let who = ProducerFields {
             producer: self.producer,
             sequence: *sequence,
             transactional: true,

@@ -7,7 +7,7 @@ use std::path::Path;
 use outbox_log_broker::batch::Records;
 use outbox_log_broker::{Log, LogOptions, OffsetCommit, repair_on, verify_on};
 
-use crate::disk::{Chance, SimDisk};
+use crate::disk::{Rng, SimDisk};
 use crate::rig::{TOPIC, append, create_topic, open, options, run, seed};
 
 const PARTITIONS: u32 = 2;
@@ -102,16 +102,16 @@ fn named(disk: &SimDisk, partition: u32) -> BTreeSet<i64> {
 }
 
 /// Flips some bits of a file, cuts it, or takes it away.
-fn damage(disk: &SimDisk, path: &Path, chance: &mut Chance) -> String {
-    let kind = chance.below(4);
+fn damage(disk: &SimDisk, path: &Path, rng: &mut Rng) -> String {
+    let kind = rng.below(4);
     match kind {
         0 => disk.delete(path),
         1 => disk.tamper(path, |bytes| {
-            bytes.truncate(chance.below(bytes.len() as u64 + 1) as usize);
+            bytes.truncate(rng.below(bytes.len() as u64 + 1) as usize);
         }),
         _ => disk.tamper(path, |bytes| {
-            let at = chance.below(bytes.len() as u64) as usize;
-            let many = 1 + chance.below(900) as usize;
+            let at = rng.below(bytes.len() as u64) as usize;
+            let many = 1 + rng.below(900) as usize;
             for byte in bytes.iter_mut().skip(at).take(many) {
                 *byte ^= 0x5a;
             }
@@ -124,35 +124,35 @@ fn damage(disk: &SimDisk, path: &Path, chance: &mut Chance) -> String {
 fn a_repair_keeps_what_is_whole_and_names_the_rest_however_often_it_is_broken_off() {
     let seed = seed();
     for round in 0..100 {
-        let mut chance = Chance::new(seed.wrapping_add(round));
-        let closed = chance.below(3) == 0;
+        let mut rng = Rng::new(seed.wrapping_add(round));
+        let closed = rng.below(3) == 0;
         let mut disk = log(closed);
         let mut what = format!("LOG_SEED={seed}, round {round}, closed {closed}");
         // Where the WAL is damaged the segments have it all, and the other way round.
-        let (files, many) = match !closed && chance.below(3) == 0 {
+        let (files, many) = match !closed && rng.below(3) == 0 {
             true => ("/log/wal/", 1),
-            false => (".log", 1 + chance.below(2)),
+            false => (".log", 1 + rng.below(2)),
         };
         for _ in 0..many {
             let paths = disk.paths(files);
-            let path = &paths[chance.below(paths.len() as u64) as usize];
+            let path = &paths[rng.below(paths.len() as u64) as usize];
             if !disk.read(path).is_empty() {
-                what += &format!(", {}", damage(&disk, path, &mut chance));
+                what += &format!(", {}", damage(&disk, path, &mut rng));
             }
         }
         // Every restart reports the same corruption.
         let found = open(&disk).map(|log| log.damage().cloned());
         let found = found.unwrap_or_else(|e| panic!("{what}: {e}"));
-        for _ in 0..chance.below(3) {
+        for _ in 0..rng.below(3) {
             disk = disk.after_kill();
             let again = open(&disk).unwrap_or_else(|e| panic!("{what}: {e}"));
             assert_eq!(again.damage(), found.as_ref(), "{what}");
         }
-        for _ in 0..chance.below(3) {
-            disk.power_off_after(1 + chance.below(60));
+        for _ in 0..rng.below(3) {
+            disk.power_off_after(1 + rng.below(60));
             let _ = repair_on(&disk, Path::new("/log"));
             disk = disk.after_kill();
-            if chance.below(2) == 0 {
+            if rng.below(2) == 0 {
                 let _ = open(&disk);
                 disk = disk.after_kill();
             }
@@ -190,12 +190,12 @@ fn what_is_missing_is_named_also_where_the_checkpoint_is_damaged() {
     let seed = seed();
     let whole = log(true);
     for round in 0..30 {
-        let mut chance = Chance::new(seed.wrapping_add(round));
+        let mut rng = Rng::new(seed.wrapping_add(round));
         let disk = whole.after_kill();
         let mut gone = disk.paths(".log");
-        let one = gone[chance.below(gone.len() as u64) as usize].clone();
+        let one = gone[rng.below(gone.len() as u64) as usize].clone();
         // Of the topic, of a partition, or one segment.
-        match chance.below(3) {
+        match rng.below(3) {
             0 => {}
             1 => gone.retain(|path| path.parent() == one.parent()),
             _ => gone = vec![one],
@@ -235,8 +235,8 @@ fn what_is_taken_from_a_damaged_checkpoint_is_not_said_to_be_sure() {
             *state = String::from_utf8_lossy(state).replacen(was, is, 1).into();
         });
         let repaired = repair_on(&disk, Path::new("/log")).expect(is).expect(is);
-        let is_told = repaired.lost.iter().any(|lost| lost.starts_with(told));
-        assert!(is_told, "{is}: {repaired:?}");
+        let is_notified = repaired.lost.iter().any(|lost| lost.starts_with(told));
+        assert!(is_notified, "{is}: {repaired:?}");
     }
 }
 

@@ -6,7 +6,7 @@ use outbox_log_broker::{
     AppendError, Cleanup, FetchError, Flush, Log, OffsetCommit, TopicError, TopicOptions, limits,
 };
 
-use crate::disk::{Chance, SimDisk};
+use crate::disk::{Rng, SimDisk};
 use crate::rig::{TOPIC, append, create_topic, now_ms, open, run, seed, values};
 
 fn texts(name: &str, count: usize) -> Vec<String> {
@@ -142,7 +142,7 @@ fn a_topic_that_cannot_be_is_refused_and_named() {
 }
 
 #[test]
-fn whoever_names_ever_new_topics_leaves_room_to_others() {
+fn auto_created_topics_leave_partitions_for_other_users() {
     let disk = SimDisk::default();
     let log = open(&disk).expect("opens");
     let share = limits::PARTITIONS_MAX / 4;
@@ -287,21 +287,21 @@ fn seen(log: &Log, what: &str) -> Seen {
 }
 
 /// Does one thing; returns what the topic is when it succeeds.
-fn step(log: &Log, now: &Seen, name: &str, chance: &mut Chance) -> (Seen, bool) {
+fn step(log: &Log, now: &Seen, name: &str, rng: &mut Rng) -> (Seen, bool) {
     let Some((first, held)) = now else {
         return (Some((0, Vec::new())), create_topic(log, 1).is_ok());
     };
-    match chance.below(10) {
+    match rng.below(10) {
         0 => (None, run(log.delete_topic(TOPIC)).is_ok()),
         1 => {
-            let skip = chance.below(held.len() as u64 + 1) as usize;
+            let skip = rng.below(held.len() as u64 + 1) as usize;
             let start = first + skip as i64;
             let after = (start, held[skip..].to_vec());
             (Some(after), run(log.trim(TOPIC, 0, start)).is_ok())
         }
         2 => (now.clone(), log.checkpoint().is_ok()),
         _ => {
-            let count = 1 + chance.below(20) as usize;
+            let count = 1 + rng.below(20) as usize;
             let more = texts(name, count);
             let after = (*first, [held.clone(), more.clone()].concat());
             (Some(after), append(log, &[(0, more)]).is_ok())
@@ -313,20 +313,20 @@ fn step(log: &Log, now: &Seen, name: &str, chance: &mut Chance) -> (Seen, bool) 
 fn a_deleted_topic_never_shows_again_wherever_the_power_goes() {
     let seed = seed();
     for operation in 1..160 {
-        let mut chance = Chance::new(seed.wrapping_mul(7).wrapping_add(operation));
+        let mut rng = Rng::new(seed.wrapping_mul(7).wrapping_add(operation));
         let mut disk = SimDisk::default();
         let (mut now, mut tried): (Seen, Seen) = (None, None);
         for life in 0..5 {
             let what = format!("LOG_SEED={seed}, operation {operation}, life {life}");
             disk.power_off_after(match life {
                 0 => operation,
-                _ => 1 + chance.below(80),
+                _ => 1 + rng.below(80),
             });
             if let Ok(log) = open(&disk) {
                 assert_eq!(log.damage(), None, "{what}");
                 for n in 0..60 {
                     let name = format!("{life}-{n}");
-                    let (after, done) = step(&log, &now, &name, &mut chance);
+                    let (after, done) = step(&log, &now, &name, &mut rng);
                     tried = after;
                     if !done {
                         break;
@@ -334,7 +334,7 @@ fn a_deleted_topic_never_shows_again_wherever_the_power_goes() {
                     now = tried.clone();
                 }
             }
-            disk = disk.after_power_loss(&mut chance);
+            disk = disk.after_power_loss(&mut rng);
             let log = open(&disk.after_kill()).unwrap_or_else(|e| panic!("{what}: {e}"));
             assert_eq!(log.damage(), None, "{what}");
             let found = seen(&log, &what);

@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use outbox_log_broker::{Log, Producer, TransactionState};
 
-use crate::disk::{Chance, SimDisk};
+use crate::disk::{Rng, SimDisk};
 use crate::rig::{
-    As, Client, TOPIC, append, committed_values, create_topic, open, produce, run, seed, values,
+    Client, ProducerFields, TOPIC, append, committed_values, create_topic, open, produce, run,
+    seed, values,
 };
 
 const PARTITIONS: u32 = 3;
@@ -103,7 +104,7 @@ struct World {
     model: Model,
     holders: Vec<Holder>,
     idempotent: Idempotent,
-    chance: Chance,
+    rng: Rng,
     values: usize,
 }
 
@@ -127,24 +128,24 @@ impl World {
             model: Model::default(),
             holders: holders.into(),
             idempotent,
-            chance: Chance::new(seed),
+            rng: Rng::new(seed),
             values: 0,
         }
     }
 
     fn value(&mut self) -> String {
         self.values += 1;
-        let padding = "x".repeat(self.chance.below(200) as usize);
+        let padding = "x".repeat(self.rng.below(200) as usize);
         format!("{}-{padding}", self.values)
     }
 
     fn partition(&mut self) -> u32 {
-        self.chance.below(u64::from(PARTITIONS)) as u32
+        self.rng.below(u64::from(PARTITIONS)) as u32
     }
 
     fn step(&mut self) {
-        let who = self.chance.below(IDS.len() as u64) as usize;
-        match self.chance.below(20) {
+        let who = self.rng.below(IDS.len() as u64) as usize;
+        match self.rng.below(20) {
             0..8 => self.send(who),
             8..11 => self.end(who),
             11 => self.take_over(who),
@@ -177,7 +178,7 @@ impl World {
     }
 
     fn end(&mut self, who: usize) {
-        let commits = self.chance.below(2) == 0;
+        let commits = self.rng.below(2) == 0;
         let holder = &mut self.holders[who];
         let Some(n) = holder.open.take() else {
             return;
@@ -210,7 +211,7 @@ impl World {
 
     /// All open transactions are aborted, and their producers fenced.
     fn time_out(&mut self, who: usize) {
-        if self.chance.below(4) > 0 {
+        if self.rng.below(4) > 0 {
             return;
         }
         let open = self.log.transactions();
@@ -238,7 +239,7 @@ impl World {
         let (partition, values) = (self.partition(), vec![self.value(), self.value()]);
         let sent = self.idempotent.sent.entry(partition).or_default();
         let sequence = sent.last().map_or(0, |(first, ..)| first + 2);
-        let who = As {
+        let who = ProducerFields {
             producer: self.idempotent.producer,
             sequence,
             transactional: false,
@@ -252,11 +253,11 @@ impl World {
 
     fn send_again(&mut self) {
         for (&partition, sent) in &self.idempotent.sent {
-            let back = self.chance.below(5) as usize;
+            let back = self.rng.below(5) as usize;
             let Some((sequence, offset, values)) = sent.iter().rev().nth(back) else {
                 continue;
             };
-            let who = As {
+            let who = ProducerFields {
                 producer: self.idempotent.producer,
                 sequence: *sequence,
                 transactional: false,
@@ -268,7 +269,7 @@ impl World {
     }
 
     fn restart(&mut self) {
-        if self.chance.below(2) == 0 {
+        if self.rng.below(2) == 0 {
             self.disk = self.disk.after_kill();
         } else {
             self.log.close();

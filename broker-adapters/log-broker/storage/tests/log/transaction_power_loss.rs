@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use outbox_log_broker::{AppendError, Log, OffsetCommit, Producer, TransactionError};
 
-use crate::disk::{Chance, SimDisk};
+use crate::disk::{Rng, SimDisk};
 use crate::rig::{
-    As, Client, TOPIC, committed_values, create_topic, open, produce, run, seed, values,
+    Client, ProducerFields, TOPIC, committed_values, create_topic, open, produce, run, seed, values,
 };
 
 const PARTITIONS: u32 = 3;
@@ -31,7 +31,7 @@ fn work(
     log: &Log,
     ledger: &mut Ledger,
     next: &mut u32,
-    chance: &mut Chance,
+    rng: &mut Rng,
 ) -> Result<(), Option<TransactionError>> {
     let mut clients = Vec::new();
     for id in ["a", "b"] {
@@ -43,15 +43,15 @@ fn work(
             ledger.0.insert(n, (Fate::Unseen, BTreeSet::new()));
             client.add(log, &[0, 1, 2])?;
         }
-        for _ in 0..chance.below(6) {
-            let which = chance.below(2) as usize;
-            let partition = chance.below(u64::from(PARTITIONS)) as u32;
+        for _ in 0..rng.below(6) {
+            let which = rng.below(2) as usize;
+            let partition = rng.below(u64::from(PARTITIONS)) as u32;
             send(log, ledger, &mut clients[which], numbers[which], partition)?;
         }
         for (client, &n) in clients.iter_mut().zip(&numbers) {
-            end(log, ledger, client, n, chance.below(3) > 0)?;
+            end(log, ledger, client, n, rng.below(3) > 0)?;
         }
-        if chance.below(6) == 0 {
+        if rng.below(6) == 0 {
             log.checkpoint().map_err(|_| None)?;
         }
     }
@@ -166,7 +166,7 @@ impl Ledger {
 fn a_transaction_is_seen_whole_or_not_at_all_wherever_the_power_goes() {
     let seed = seed();
     for operation in 1..120 {
-        let mut chance = Chance::new(seed.wrapping_mul(7).wrapping_add(operation));
+        let mut rng = Rng::new(seed.wrapping_mul(7).wrapping_add(operation));
         let what = format!("LOG_SEED={seed}, operation {operation}");
         let mut disk = SimDisk::default();
         let (mut ledger, mut next) = (Ledger::default(), 0);
@@ -175,7 +175,7 @@ fn a_transaction_is_seen_whole_or_not_at_all_wherever_the_power_goes() {
             disk.power_off_after(if life == 0 {
                 operation
             } else {
-                1 + chance.below(90)
+                1 + rng.below(90)
             });
             if let Ok(log) = open(&disk)
                 && create_topic(&log, PARTITIONS).is_ok()
@@ -183,9 +183,9 @@ fn a_transaction_is_seen_whole_or_not_at_all_wherever_the_power_goes() {
                 assert_eq!(log.damage(), None, "{what}");
                 // Odd numbers are of a, even ones of b.
                 next += next % 2;
-                let _ = work(&log, &mut ledger, &mut next, &mut chance);
+                let _ = work(&log, &mut ledger, &mut next, &mut rng);
             }
-            disk = disk.after_power_loss(&mut chance);
+            disk = disk.after_power_loss(&mut rng);
             // Use a copy, so that its recovery does not affect the next run.
             let log = open(&disk.after_kill()).unwrap_or_else(|e| panic!("{what}: {e}"));
             assert_eq!(log.damage(), None, "{what}");
@@ -202,10 +202,10 @@ fn produce_from(
     log: &Log,
     producer: Producer,
     next: &mut i32,
-    chance: &mut Chance,
+    rng: &mut Rng,
 ) -> Result<(), AppendError> {
     loop {
-        let who = As {
+        let who = ProducerFields {
             producer,
             sequence: *next,
             transactional: false,
@@ -215,7 +215,7 @@ fn produce_from(
         let values: Vec<_> = (*next..*next + count).map(|n| n.to_string()).collect();
         produce(log, who, 0, &values)?;
         *next += count;
-        if chance.below(10) == 0 {
+        if rng.below(10) == 0 {
             log.checkpoint()?;
         }
     }
@@ -225,12 +225,12 @@ fn produce_from(
 fn a_producer_that_sends_again_after_each_power_loss_is_stored_once_and_in_order() {
     let seed = seed();
     for round in 0..60 {
-        let mut chance = Chance::new(seed.wrapping_mul(13).wrapping_add(round));
+        let mut rng = Rng::new(seed.wrapping_mul(13).wrapping_add(round));
         let what = format!("LOG_SEED={seed}, round {round}");
         let mut disk = SimDisk::default();
         let (mut producer, mut next) = (None, 0);
         while next <= 60 {
-            disk.power_off_after(30 + chance.below(80));
+            disk.power_off_after(30 + rng.below(80));
             if let Ok(log) = open(&disk)
                 && create_topic(&log, 1).is_ok()
             {
@@ -238,12 +238,12 @@ fn a_producer_that_sends_again_after_each_power_loss_is_stored_once_and_in_order
                     producer = run(log.init_producer(None, 0, None)).ok();
                 }
                 if let Some(producer) = producer {
-                    let ended = produce_from(&log, producer, &mut next, &mut chance);
+                    let ended = produce_from(&log, producer, &mut next, &mut rng);
                     let powered = matches!(ended, Err(AppendError::Failed(_)));
                     assert!(powered, "{what}: {ended:?}");
                 }
             }
-            disk = disk.after_power_loss(&mut chance);
+            disk = disk.after_power_loss(&mut rng);
         }
         let log = open(&disk).expect("opens");
         let found = values(&log, 0).expect("reads");

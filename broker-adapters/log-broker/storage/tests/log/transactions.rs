@@ -10,7 +10,8 @@ use outbox_log_broker::{
 
 use crate::disk::SimDisk;
 use crate::rig::{
-    As, Client, TOPIC, append, committed_values, create_topic, open, options, produce, run, values,
+    Client, ProducerFields, TOPIC, append, committed_values, create_topic, open, options, produce,
+    run, values,
 };
 
 const NONE: [&str; 0] = [];
@@ -162,7 +163,7 @@ fn an_end_that_is_asked_again_is_answered_the_same_and_the_opposite_is_refused()
 }
 
 #[test]
-fn whoever_takes_a_transactional_id_aborts_what_was_open_and_shuts_out_its_holder() {
+fn taking_a_transactional_id_aborts_its_transaction_and_fences_its_holder() {
     let log = log_on(&SimDisk::default());
     let mut old = Client::begin(&log, "a");
     old.add(&log, &[0]).expect("added");
@@ -195,7 +196,7 @@ fn whoever_takes_a_transactional_id_aborts_what_was_open_and_shuts_out_its_holde
 }
 
 #[test]
-fn a_producer_that_goes_on_after_an_error_keeps_its_id_unless_somebody_took_it() {
+fn a_resuming_producer_keeps_its_id_unless_another_took_it() {
     let log = log_on(&SimDisk::default());
     let mut client = Client::begin(&log, "a");
     let first = client.producer;
@@ -238,7 +239,7 @@ fn a_batch_belongs_to_an_open_transaction_that_spans_its_partition() {
     outside(client.send(&log, 0, "before"));
     client.add(&log, &[0]).expect("added");
     outside(client.send(&log, 1, "elsewhere"));
-    let plain = As {
+    let plain = ProducerFields {
         producer: client.producer,
         sequence: 0,
         transactional: false,
@@ -249,7 +250,7 @@ fn a_batch_belongs_to_an_open_transaction_that_spans_its_partition() {
     outside(client.send(&log, 0, "after"));
 
     let idempotent = run(log.init_producer(None, 0, None)).expect("an id");
-    let nobody = As {
+    let nobody = ProducerFields {
         producer: idempotent,
         sequence: 0,
         transactional: true,

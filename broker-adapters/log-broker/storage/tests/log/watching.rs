@@ -7,7 +7,7 @@ use outbox_log_broker::Watch;
 use crate::disk::SimDisk;
 use crate::rig::{Client, TOPIC, append, create_topic, open, run};
 
-fn is_told(watch: &Watch) -> bool {
+fn is_notified(watch: &Watch) -> bool {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .build();
@@ -23,7 +23,7 @@ fn text(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn only_whoever_watches_the_partition_is_told_and_once() {
+fn only_watchers_of_the_partition_are_notified_and_once() {
     let log = open(&SimDisk::default()).expect("opens");
     create_topic(&log, 3).expect("created");
     let (first, both) = (
@@ -31,11 +31,11 @@ fn only_whoever_watches_the_partition_is_told_and_once() {
         log.watch(vec![(TOPIC.into(), 0), (TOPIC.into(), 1)]),
     );
     append(&log, &[(2, text("nobody's"))]).expect("appended");
-    assert!(!is_told(&first) && !is_told(&both));
+    assert!(!is_notified(&first) && !is_notified(&both));
     append(&log, &[(1, text("one"))]).expect("appended");
-    assert!(!is_told(&first) && is_told(&both) && !is_told(&both));
+    assert!(!is_notified(&first) && is_notified(&both) && !is_notified(&both));
     append(&log, &[(0, text("zero")), (1, text("one"))]).expect("appended");
-    assert!(is_told(&first) && is_told(&both) && !is_told(&both));
+    assert!(is_notified(&first) && is_notified(&both) && !is_notified(&both));
 }
 
 #[test]
@@ -47,7 +47,7 @@ fn the_end_of_a_transaction_is_news_in_each_of_its_partitions() {
     client.send(&log, 0, "text").expect("sent");
     let watches = [0, 1].map(|n| log.watch(vec![(TOPIC.into(), n)]));
     client.end(&log, true).expect("ended");
-    assert_eq!(watches.each_ref().map(is_told), [true, false]);
+    assert_eq!(watches.each_ref().map(is_notified), [true, false]);
 }
 
 #[test]
@@ -56,8 +56,8 @@ fn a_change_of_topics_is_news_for_their_watchers_alone() {
     let watch = log.watch(vec![(TOPIC.into(), 7), ("later".into(), 7)]);
     let other = log.watch(vec![("later".into(), 0)]);
     create_topic(&log, 1).expect("created");
-    assert!(is_told(&watch) && !is_told(&watch));
+    assert!(is_notified(&watch) && !is_notified(&watch));
     run(log.delete_topic(TOPIC)).expect("deleted");
-    assert!(is_told(&watch) && !is_told(&watch));
-    assert!(!is_told(&other));
+    assert!(is_notified(&watch) && !is_notified(&watch));
+    assert!(!is_notified(&other));
 }

@@ -47,7 +47,7 @@ const NOTE: &str = "drained to ";
 /// The longest wait of an empty fetch.
 const POLL_WAIT: Duration = Duration::from_millis(500);
 /// The interval between checks of the consumers' lag.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Once the wide topic's lag falls to this, new records stay in the narrow topic.
 const LAST_RECORDS: i64 = 10_000;
 /// Settings of the narrow topic that the wide one does not take over: records keep their
@@ -91,7 +91,7 @@ pub struct Drain {
     /// The narrow topic. One that is recreated under its name has other records.
     topic_id: Uuid,
     next: BTreeMap<Partition, i64>,
-    heard_of: Instant,
+    heartbeat_at: Instant,
     /// The consumers have all but read the wide topic: nothing more is moved there.
     is_ending: bool,
 }
@@ -157,7 +157,7 @@ impl Drain {
             member: None,
             topic_id: Uuid::nil(),
             next: BTreeMap::new(),
-            heard_of: Instant::now(),
+            heartbeat_at: Instant::now(),
             is_ending: false,
         };
         drain.join().await?;
@@ -200,7 +200,7 @@ impl Drain {
             return Ok(DrainStep::Over);
         }
         self.is_ending = unread <= LAST_RECORDS;
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
         Ok(DrainStep::Waiting(unread))
     }
 
@@ -254,15 +254,15 @@ impl Drain {
                 });
             }
             while began.elapsed() <= OTHERS_GONE_WITHIN {
-                sleep(LOOK_EVERY).await;
+                sleep(POLL_INTERVAL).await;
                 match self.client.heartbeat(&assignment.member).await {
                     Err(error) if error.is_rebalance() => break,
-                    heard => heard?,
+                    response => response?,
                 }
             }
             self.member = Some(assignment.member);
         };
-        self.heard_of = Instant::now();
+        self.heartbeat_at = Instant::now();
         let plan = &self.plan;
         // Read the id before the offsets, so that they cannot belong to an earlier topic with this
         // name.
@@ -298,7 +298,7 @@ impl Drain {
             match self.client.join(&wish, &mut known).await {
                 Ok(assignment) => return Ok(assignment),
                 Err(error) if error.is_forgotten() => known = None,
-                Err(error) if error.is_rebalance() => sleep(LOOK_EVERY).await,
+                Err(error) if error.is_rebalance() => sleep(POLL_INTERVAL).await,
                 Err(ClientError::Silent { .. }) => {}
                 Err(error) => return Err(self.refused(error)),
             }
@@ -324,14 +324,14 @@ impl Drain {
         let Some(member) = &self.member else {
             return self.join().await;
         };
-        if self.heard_of.elapsed() < HEARTBEAT {
+        if self.heartbeat_at.elapsed() < HEARTBEAT {
             return Ok(());
         }
         match self.client.heartbeat(member).await {
             Err(error) if error.is_rebalance() => self.join().await,
-            heard => {
-                self.heard_of = Instant::now();
-                heard.map_err(|error| self.refused(error))
+            response => {
+                self.heartbeat_at = Instant::now();
+                response.map_err(|error| self.refused(error))
             }
         }
     }

@@ -91,9 +91,9 @@ pub fn repair_on(storage: &dyn Storage, dir: &Path) -> Result<Option<Repaired>, 
     }
     let mut repaired = Repaired::default();
     salvaged.shed(&mut repaired.lost);
-    let state = match !without_wal && as_it_was(storage, &layout, &salvaged)? {
+    let state = match !without_wal && is_record_state_intact(storage, &layout, &salvaged)? {
         true => salvaged.into_state(&mut repaired.lost),
-        false => anew(storage, &layout, salvaged, without_wal, &mut repaired.lost)?,
+        false => rebuild_state(storage, &layout, salvaged, without_wal, &mut repaired.lost)?,
     };
     if !without_wal {
         repaired.set_aside = set_aside(storage, &layout)?;
@@ -114,10 +114,10 @@ fn repair_records(
     if !damaged && !is_wal_damaged {
         return Ok(None);
     }
-    let end = wal::go_on(storage, layout, state, &mut tables, &mut repaired.lost)?;
+    let end = wal::replay(storage, layout, state, &mut tables, &mut repaired.lost)?;
     // With an intact WAL, each partition's end is known regardless of committed offsets.
     if is_wal_damaged {
-        go_on_behind_consumers(storage, &mut tables, &mut repaired.lost)?;
+        advance_to_committed(storage, &mut tables, &mut repaired.lost)?;
     }
     if abort_transactions(&mut tables) {
         repaired.lost.push(ABORTED.to_owned());
@@ -175,7 +175,7 @@ fn read_old(storage: &dyn Storage, layout: &Layout) -> Result<Vec<u8>, DiskError
 
 /// Whether the checkpoint's description of the records is intact, so that the WAL can be replayed
 /// on top of it.
-fn as_it_was(
+fn is_record_state_intact(
     storage: &dyn Storage,
     layout: &Layout,
     salvaged: &Salvaged,
@@ -195,7 +195,7 @@ fn as_it_was(
 
 /// Rebuilds the state from the segments, and from the WAL if the checkpoint's WAL position is still
 /// known.
-fn anew(
+fn rebuild_state(
     storage: &dyn Storage,
     layout: &Layout,
     salvaged: Salvaged,
@@ -213,10 +213,10 @@ fn anew(
     }
     salvaged.fill(&mut tables, lost);
     let end = match &head {
-        Some(head) => wal::go_on(storage, layout, head, &mut tables, lost)?,
+        Some(head) => wal::replay(storage, layout, head, &mut tables, lost)?,
         None => None,
     };
-    go_on_behind_consumers(storage, &mut tables, lost)?;
+    advance_to_committed(storage, &mut tables, lost)?;
     abort_transactions(&mut tables);
     lost.push(ABORTED.to_owned());
     if let (Some(head), Some(end)) = (head, end) {
@@ -257,7 +257,7 @@ fn abort_transactions(tables: &mut Tables) -> bool {
 
 /// Advances partitions to the groups' committed offsets. Those offsets once existed, and must not
 /// be reused.
-fn go_on_behind_consumers(
+fn advance_to_committed(
     storage: &dyn Storage,
     tables: &mut Tables,
     lost: &mut Vec<String>,
@@ -276,9 +276,12 @@ fn go_on_behind_consumers(
         let partition = topic.and_then(|t| t.partitions.get_mut(number as usize));
         if let Some(partition) = partition.filter(|p| p.end < next) {
             let gone = partition.end..next;
-            let told = partition::told(&name, number as usize, std::slice::from_ref(&gone));
-            lost.extend(told.map(|told| format!("{told}, which a consumer group had read")));
-            partition::pass(storage, partition, next)?;
+            let loss_text =
+                partition::loss_text(&name, number as usize, std::slice::from_ref(&gone));
+            lost.extend(
+                loss_text.map(|loss_text| format!("{loss_text}, which a consumer group had read")),
+            );
+            partition::skip_to(storage, partition, next)?;
         }
     }
     Ok(())

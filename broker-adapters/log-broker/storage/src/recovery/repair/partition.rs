@@ -22,7 +22,7 @@ use crate::tables::producer::{Producer, Producers};
 const GAP_BATCHES_MAX: i64 = 64;
 
 /// A partition that is being rebuilt.
-pub(super) struct Reading<'a> {
+pub(super) struct Rebuild<'a> {
     storage: &'a dyn Storage,
     pub partition: Partition,
     /// The producer state is known up to this offset.
@@ -37,7 +37,7 @@ pub(super) struct Reading<'a> {
     pub changed: bool,
 }
 
-impl<'a> Reading<'a> {
+impl<'a> Rebuild<'a> {
     /// Starts to rebuild the partition in `dir`, up to offset `until`.
     pub fn new(storage: &'a dyn Storage, dir: &Path, until: i64) -> Self {
         Self {
@@ -148,7 +148,7 @@ impl<'a> Reading<'a> {
                 }
                 Ok(None) => break,
                 Err(ReadError::Damaged(_)) => {
-                    if !reader.pass_damage()? || reader.offset() >= self.until {
+                    if !reader.skip_damage()? || reader.offset() >= self.until {
                         is_torn = true;
                         break;
                     }
@@ -191,7 +191,7 @@ impl<'a> Reading<'a> {
         let gone = self.partition.end..to;
         if !gone.is_empty() {
             self.changed = true;
-            pass(self.storage, &mut self.partition, to)?;
+            skip_to(self.storage, &mut self.partition, to)?;
             self.lose(gone);
         }
         Ok(())
@@ -205,8 +205,8 @@ impl<'a> Reading<'a> {
     }
 
     /// Adds the partition's losses to `lost`.
-    pub fn tell(&self, topic: &str, number: usize, lost: &mut Vec<String>) {
-        lost.extend(told(topic, number, &self.lost));
+    pub fn report_losses(&self, topic: &str, number: usize, lost: &mut Vec<String>) {
+        lost.extend(loss_text(topic, number, &self.lost));
         lost.extend(self.unsure_from.map(|offset| {
             format!(
                 "how transactions ended that were open at offset {offset} of {topic}-{number}, if their markers are among what is \
@@ -217,7 +217,7 @@ impl<'a> Reading<'a> {
 }
 
 /// Describes the lost offsets for the report.
-pub(super) fn told(topic: &str, partition: usize, gone: &[Range<i64>]) -> Option<String> {
+pub(super) fn loss_text(topic: &str, partition: usize, gone: &[Range<i64>]) -> Option<String> {
     let ranges: Vec<String> = gone
         .iter()
         .map(|range| match range.end - range.start {
@@ -235,7 +235,7 @@ pub(super) fn told(topic: &str, partition: usize, gone: &[Range<i64>]) -> Option
 
 /// Advances a partition's end to `to`. Otherwise a consumer at that offset would miss the next
 /// records. Consumers skip the missing offsets.
-pub(super) fn pass(
+pub(super) fn skip_to(
     storage: &dyn Storage,
     partition: &mut Partition,
     to: i64,

@@ -139,7 +139,7 @@ impl Salvaged {
 
     /// The checkpoint without its corrupt parts.
     pub fn into_state(self, lost: &mut Vec<String>) -> State {
-        self.tell(lost);
+        self.report_losses(lost);
         let mut state = self.head().unwrap_or_else(|| State::fresh(0));
         state.topics = self.topics;
         state.groups = Records::Read(self.groups);
@@ -153,7 +153,7 @@ impl Salvaged {
 
     /// Adds what groups and publishers had.
     pub fn fill(self, tables: &mut Tables, lost: &mut Vec<String>) {
-        self.tell(lost);
+        self.report_losses(lost);
         for c in self.groups {
             if tables.partition(&c.topic, c.partition).is_some() {
                 tables
@@ -172,7 +172,7 @@ impl Salvaged {
         tables.transactions = Transactions::from_records(&self.transactions);
     }
 
-    fn tell(&self, lost: &mut Vec<String>) {
+    fn report_losses(&self, lost: &mut Vec<String>) {
         if !self.is_as_written && !self.bytes.is_empty() {
             lost.push(
                 "the certainty that what could be read of the checkpoint is what was written: a letter or a digit may be \

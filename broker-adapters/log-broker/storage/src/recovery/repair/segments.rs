@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::id_of;
-use super::partition::{Reading, pass, told};
+use super::partition::{Rebuild, loss_text, skip_to};
 use super::salvage::Salvaged;
 use super::wal::FirstOffsets;
 use crate::base::error::{Context, DiskError};
@@ -61,20 +61,20 @@ pub(super) fn topics(
         for (number, partition) in topic.partitions.iter_mut().enumerate() {
             let in_wal = in_wal.get(&(name.clone(), number as u32));
             let until = in_wal.copied().unwrap_or(i64::MAX);
-            let mut reading = Reading::new(storage, &partition.dir, until);
+            let mut rebuild = Rebuild::new(storage, &partition.dir, until);
             let known = known.get(number);
             if let Some(known) = known.filter(|_| salvaged.is_as_written) {
                 let mut before = Partition::default();
                 known.restore(&mut before);
-                reading.known(before, true)?;
+                rebuild.known(before, true)?;
             }
-            reading.others()?;
-            reading.tell(&name, number, lost);
-            *partition = reading.partition;
+            rebuild.others()?;
+            rebuild.report_losses(&name, number, lost);
+            *partition = rebuild.partition;
             let Some(known) = known else { continue };
-            let gone = go_on_as_known(storage, partition, known, until)?;
-            let told = told(&name, number, &gone);
-            lost.extend(told.map(|t| format!("{t}, of which the damaged checkpoint speaks")));
+            let gone = advance_to_checkpoint(storage, partition, known, until)?;
+            let loss_text = loss_text(&name, number, &gone);
+            lost.extend(loss_text.map(|t| format!("{t}, of which the damaged checkpoint speaks")));
             if known.start > partition.start {
                 let place = format!("{name}-{number} before offset {}", known.start);
                 undeleted.push(place);
@@ -87,7 +87,7 @@ pub(super) fn topics(
         if !topics.contains_key(&record.name) {
             let mut topic = Topic::new(layout, &record.name, record.id, record.options.clone());
             let partitions = topic.partitions.iter_mut().zip(&record.partitions);
-            partitions.for_each(|(partition, known)| partition.go_on(known));
+            partitions.for_each(|(partition, known)| partition.restore_offsets(known));
             topics.insert(record.name.clone(), topic);
         }
     }
@@ -138,7 +138,7 @@ fn missing_folders(layout: &Layout, salvaged: &Salvaged, there: &[String]) -> Ve
 
 /// Advances a rebuilt partition to the checkpoint's end offset, at most to `until`. Returns the
 /// offsets that the checkpoint has before and after the files, which are lost.
-fn go_on_as_known(
+fn advance_to_checkpoint(
     storage: &dyn Storage,
     partition: &mut Partition,
     known: &PartitionRecord,
@@ -147,12 +147,12 @@ fn go_on_as_known(
     let (first, end) = (known.first_in_segments(), known.end.min(until));
     let mut gone = Vec::with_capacity(2);
     if partition.segments.is_empty() {
-        partition.go_on(known);
+        partition.restore_offsets(known);
         gone.push(first..end);
     } else {
         gone.extend([first..partition.start.min(end), partition.end..end]);
         if partition.end < end {
-            pass(storage, partition, end)?;
+            skip_to(storage, partition, end)?;
         }
     }
     gone.retain(|offsets| !offsets.is_empty());
@@ -192,11 +192,11 @@ pub(super) fn read_known(
     for (name, partitions) in partitions.collect::<Vec<_>>() {
         for number in 0..partitions {
             let read = tables.change(&name, number, |partition| {
-                let mut reading = Reading::new(storage, &partition.dir, i64::MAX);
-                reading.known(std::mem::take(partition), false)?;
-                reading.tell(&name, number as usize, lost);
-                any |= reading.changed;
-                *partition = reading.partition;
+                let mut rebuild = Rebuild::new(storage, &partition.dir, i64::MAX);
+                rebuild.known(std::mem::take(partition), false)?;
+                rebuild.report_losses(&name, number as usize, lost);
+                any |= rebuild.changed;
+                *partition = rebuild.partition;
                 Ok(())
             });
             read.unwrap_or(Ok(()))?;
@@ -207,7 +207,7 @@ pub(super) fn read_known(
 
 impl Partition {
     /// An empty partition keeps its offsets, because consumers hold positions in it.
-    fn go_on(&mut self, known: &PartitionRecord) {
+    fn restore_offsets(&mut self, known: &PartitionRecord) {
         self.end = known.end.max(0);
         self.start = self.end;
     }

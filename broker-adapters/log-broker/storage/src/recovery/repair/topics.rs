@@ -17,23 +17,23 @@ use crate::wal::{Entry, WalScan};
 
 /// The topics that intact frames describe, which need no recovery from directories.
 #[derive(Default)]
-pub(super) struct Spoken {
+pub(super) struct WalTopics {
     /// The highest partition count of each topic.
     partitions: HashMap<Uuid, u32>,
     deleted: HashSet<Uuid>,
 }
 
-impl Spoken {
+impl WalTopics {
     /// Reads all frames from the position of `scan`.
     pub fn of(mut scan: WalScan<'_>) -> Result<Self, DiskError> {
-        let mut spoken = Self::default();
+        let mut wal_topics = Self::default();
         loop {
             while let Some(frame) = scan.next()? {
                 let entries = frame.entries().unwrap_or_default();
-                entries.iter().for_each(|entry| spoken.note(entry));
+                entries.iter().for_each(|entry| wal_topics.note(entry));
             }
-            if scan.damage()?.is_none() || !scan.pass_damage()? {
-                return Ok(spoken);
+            if scan.damage()?.is_none() || !scan.skip_damage()? {
+                return Ok(wal_topics);
             }
         }
     }
@@ -92,7 +92,7 @@ impl Spoken {
                 Some(known) if known.id >= id || self.deleted.contains(&known.id) => continue,
                 _ => unconfigured(&folder, held, lost),
             };
-            give_way(layout, tables, &name, id);
+            delete_predecessor(layout, tables, &name, id);
             apply(layout, tables, Entry::Topic { name, id, options });
         }
         Ok(())
@@ -100,7 +100,7 @@ impl Spoken {
 }
 
 /// Deletes an older topic with this name, in case the frame that deleted it is lost.
-pub(super) fn give_way(layout: &Layout, tables: &mut Tables, name: &Arc<str>, to: Uuid) {
+pub(super) fn delete_predecessor(layout: &Layout, tables: &mut Tables, name: &Arc<str>, to: Uuid) {
     let known = tables.topics.get(name).map(|topic| topic.id);
     if let Some(id) = known.filter(|id| *id < to) {
         let name = name.clone();

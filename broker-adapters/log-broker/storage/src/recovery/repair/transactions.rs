@@ -22,14 +22,14 @@ use crate::tables::shared::Dirty;
 use crate::wal::{Entry, WalScan};
 
 /// Topic and partition.
-type Place = (Arc<str>, u32);
+type TopicPartition = (Arc<str>, u32);
 
 /// An open transaction.
 #[derive(Default)]
 struct Open {
     id: Option<Arc<str>>,
     /// Its first offset in each partition.
-    records: BTreeMap<Place, i64>,
+    records: BTreeMap<TopicPartition, i64>,
     /// Whether it had ended before its producer's next entry.
     had_ended: Option<bool>,
 }
@@ -89,7 +89,7 @@ struct Found<'o> {
     /// The outcome, if a marker survives.
     commits: Option<bool>,
     /// The partitions that may have lost their marker.
-    unmarked: Vec<&'o Place>,
+    unmarked: Vec<&'o TopicPartition>,
     /// Whether some partition is complete and has no marker.
     is_open: bool,
 }
@@ -148,7 +148,10 @@ fn look_ahead(
 ) -> Result<Ahead, DiskError> {
     let mut first = FirstOffsets::new();
     while let Some(frame) = scan.next()? {
-        let (mut data, mut ends) = (frame.data(), HashMap::<i64, BTreeSet<Place>>::new());
+        let (mut data, mut ends) = (
+            frame.data(),
+            HashMap::<i64, BTreeSet<TopicPartition>>::new(),
+        );
         for entry in frame.entries().unwrap_or_default() {
             match &entry {
                 Entry::Append {
@@ -197,7 +200,7 @@ fn look_ahead(
             }
         }
     }
-    let is_all = scan.damage()?.is_none() || !scan.pass_damage()?;
+    let is_all = scan.damage()?.is_none() || !scan.skip_damage()?;
     Ok(Ahead { first, is_all })
 }
 
@@ -241,7 +244,7 @@ fn mark(
     storage: &dyn Storage,
     tables: &mut Tables,
     dirty: &mut Dirty,
-    (topic, number): &Place,
+    (topic, number): &TopicPartition,
     id: i64,
     commits: bool,
 ) -> Result<(), DiskError> {

@@ -6,8 +6,8 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::partition::{pass, told};
-use super::topics::{Spoken, give_way};
+use super::partition::{loss_text, skip_to};
+use super::topics::{WalTopics, delete_predecessor};
 use super::transactions::settle;
 use crate::base::error::{Context, DiskError};
 use crate::base::layout::Layout;
@@ -110,7 +110,7 @@ fn lacks_segment(storage: &dyn Storage, layout: &Layout, entry: &Entry) -> Resul
 
 /// Replays the frames after the position in `head` into tables rebuilt from the segments. Returns
 /// their end, or `None` if there are none, in which case nothing confirms `head`.
-pub(super) fn go_on(
+pub(super) fn replay(
     storage: &dyn Storage,
     layout: &Layout,
     head: &State,
@@ -119,7 +119,7 @@ pub(super) fn go_on(
 ) -> Result<Option<u64>, DiskError> {
     let (mut scan, mut end) = (WalScan::new(storage, layout, head), None);
     let (mut dirty, mut is_damaged) = (Dirty::default(), false);
-    let (spoken, mut homeless) = (Spoken::of(scan.clone())?, BTreeSet::new());
+    let (wal_topics, mut orphans) = (WalTopics::of(scan.clone())?, BTreeSet::new());
     loop {
         let Some(frame) = scan.next()? else {
             let damage = scan.damage()?;
@@ -127,9 +127,9 @@ pub(super) fn go_on(
             lost.extend(damage.iter().map(|damage| format!(
                 "what one or more syncs had written, but for the records that are in the segments: {damage}"
             )));
-            let goes_on = damage.is_some() && scan.pass_damage()?;
+            let goes_on = damage.is_some() && scan.skip_damage()?;
             if is_damaged {
-                spoken.adopt(storage, layout, tables, lost)?;
+                wal_topics.adopt(storage, layout, tables, lost)?;
                 settle(storage, layout, &scan, tables, &mut dirty, lost)?;
             }
             match goes_on {
@@ -147,7 +147,7 @@ pub(super) fn go_on(
         let (mut rest, at) = (frame.data(), frame.header.end());
         for entry in entries {
             if is_damaged {
-                make_up_for(layout, tables, &entry, &mut homeless);
+                apply_prerequisites(layout, tables, &entry, &mut orphans);
             }
             match &entry {
                 // The files already show the compaction's result.
@@ -163,18 +163,18 @@ pub(super) fn go_on(
                 }
                 _ => {
                     let entry = std::slice::from_ref(&entry);
-                    let aftermath = tables.apply(layout, entry, &[], frame.header.wall_ms, at);
-                    dirty.note_aftermath(aftermath);
+                    let pending_cleanup =
+                        tables.apply(layout, entry, &[], frame.header.wall_ms, at);
+                    dirty.note_cleanup(pending_cleanup);
                 }
             }
         }
         end = Some(at);
     }
     if is_damaged {
-        let homeless = homeless.into_iter();
-        let homeless =
-            homeless.filter(|(topic, number)| tables.partition(topic, *number).is_none());
-        lost.extend(homeless.map(|(topic, number)| {
+        let orphans = orphans.into_iter();
+        let orphans = orphans.filter(|(topic, number)| tables.partition(topic, *number).is_none());
+        lost.extend(orphans.map(|(topic, number)| {
             format!(
                 "all records of {topic}-{number}, which has no directory and whose creation is lost"
             )
@@ -197,19 +197,19 @@ pub(super) fn go_on(
 
 /// Applies the changes that this entry requires and that a lost frame must have made. If it appends
 /// to an unknown partition, adds that to `orphans`.
-fn make_up_for(
+fn apply_prerequisites(
     layout: &Layout,
     tables: &mut Tables,
     entry: &Entry,
-    homeless: &mut BTreeSet<(Arc<str>, u32)>,
+    orphans: &mut BTreeSet<(Arc<str>, u32)>,
 ) {
     match entry {
-        Entry::Topic { name, id, .. } => give_way(layout, tables, name, *id),
-        Entry::TopicDeleted { name, .. } => homeless.retain(|(topic, _)| topic != name),
+        Entry::Topic { name, id, .. } => delete_predecessor(layout, tables, name, *id),
+        Entry::TopicDeleted { name, .. } => orphans.retain(|(topic, _)| topic != name),
         Entry::Append {
             topic, partition, ..
         } if tables.partition(topic, *partition).is_none() => {
-            homeless.insert((topic.clone(), *partition));
+            orphans.insert((topic.clone(), *partition));
         }
         // Otherwise its transactions' offsets would not commit with their records. No transactional
         // id survives the repair.
@@ -247,8 +247,12 @@ fn append(
         let end = partition.end;
         if next > end {
             let gone = end..next;
-            lost.extend(told(topic, number as usize, std::slice::from_ref(&gone)));
-            pass(storage, partition, next)?;
+            lost.extend(loss_text(
+                topic,
+                number as usize,
+                std::slice::from_ref(&gone),
+            ));
+            skip_to(storage, partition, next)?;
         }
         Ok(())
     });

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use super::Aborted;
-use super::ids::{NOBODY, owner};
+use super::ids::{NO_OWNER, owner};
 use crate::limits::{ABORTED_TRANSACTIONS_MAX, TRANSACTIONAL_IDS_SHARES};
 use crate::tables::shares::share_of;
 
@@ -35,7 +35,7 @@ impl Aborts {
     /// owner. `all` is the current total.
     pub fn has_room(&self, producer_id: i64, all: usize) -> bool {
         let (max, owner) = (ABORTED_TRANSACTIONS_MAX, owner(producer_id));
-        if owner == NOBODY {
+        if owner == NO_OWNER {
             return all < max;
         }
         let own = self.owners.get(&owner).copied().unwrap_or_default();

@@ -11,7 +11,7 @@ use crate::limits::PRODUCERS_MAX;
 
 /// The evicted producers, by topic.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Bereft(HashMap<Arc<str>, HashMap<(u32, i64), Last>>);
+pub(crate) struct Evicted(HashMap<Arc<str>, HashMap<(u32, i64), Last>>);
 
 /// What is left of a producer in a partition.
 #[derive(Clone, Copy, Debug)]
@@ -23,9 +23,9 @@ struct Last {
 
 /// The form in a checkpoint: topic, partition, id and epoch of the producer, and when it last
 /// appended.
-pub(crate) type BereftRecord = (Arc<str>, u32, i64, i16, i64);
+pub(crate) type EvictedRecord = (Arc<str>, u32, i64, i16, i64);
 
-impl Bereft {
+impl Evicted {
     /// Records a producer's eviction from a partition.
     pub fn note(&mut self, topic: &Arc<str>, partition: u32, producer: Producer, appended_ms: i64) {
         let Producer { id, epoch } = producer;
@@ -63,7 +63,7 @@ impl Bereft {
     }
 
     /// Converts to checkpoint records.
-    pub fn records(&self) -> impl Iterator<Item = BereftRecord> {
+    pub fn records(&self) -> impl Iterator<Item = EvictedRecord> {
         self.0.iter().flat_map(|(topic, of_topic)| {
             let each = of_topic.iter();
             each.map(|(&(partition, id), last)| {
@@ -73,7 +73,7 @@ impl Bereft {
     }
 
     /// Restores from checkpoint records.
-    pub fn from_records(records: impl IntoIterator<Item: Borrow<BereftRecord>>) -> Self {
+    pub fn from_records(records: impl IntoIterator<Item: Borrow<EvictedRecord>>) -> Self {
         let mut all = Self::default();
         for record in records {
             let (topic, partition, id, epoch, appended_ms) = record.borrow();
@@ -89,38 +89,38 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_bereft_is_known_for_as_long_as_the_log_knows_him() {
-        let (mut bereft, topic) = (Bereft::default(), Arc::<str>::from("t"));
+    fn eviction_is_remembered_while_the_log_knows_the_producer() {
+        let (mut evicted, topic) = (Evicted::default(), Arc::<str>::from("t"));
         let producer = |id, epoch| Producer { id, epoch };
-        bereft.note(&topic, 3, producer(7, 1), 0);
-        bereft.note(&topic, 3, producer(8, 0), 0);
-        assert!(bereft.has("t", 3, producer(7, 1)));
-        assert!(!bereft.has("t", 3, producer(7, 2)), "it has begun anew");
-        assert!(!bereft.has("t", 2, producer(7, 1)), "it is new there");
-        bereft.bound(|id| id == 7);
-        assert!(bereft.has("t", 3, producer(7, 0)) && !bereft.has("t", 3, producer(8, 0)));
-        bereft.bound(|_| false);
-        assert!(bereft.0.is_empty());
+        evicted.note(&topic, 3, producer(7, 1), 0);
+        evicted.note(&topic, 3, producer(8, 0), 0);
+        assert!(evicted.has("t", 3, producer(7, 1)));
+        assert!(!evicted.has("t", 3, producer(7, 2)), "it has begun anew");
+        assert!(!evicted.has("t", 2, producer(7, 1)), "it is new there");
+        evicted.bound(|id| id == 7);
+        assert!(evicted.has("t", 3, producer(7, 0)) && !evicted.has("t", 3, producer(8, 0)));
+        evicted.bound(|_| false);
+        assert!(evicted.0.is_empty());
     }
 
     #[test]
     fn there_are_no_more_than_producers_may_be() {
-        let (mut bereft, topic) = (Bereft::default(), Arc::<str>::from("t"));
+        let (mut evicted, topic) = (Evicted::default(), Arc::<str>::from("t"));
         for n in 0..=PRODUCERS_MAX as i64 {
             let producer = Producer {
                 id: 1 + (n << 16),
                 epoch: 0,
             };
-            bereft.note(&topic, 0, producer, n);
+            evicted.note(&topic, 0, producer, n);
         }
         let mail = Producer { id: 2, epoch: 0 };
-        bereft.note(&topic, 0, mail, 0);
-        bereft.bound(|_| true);
-        let left = bereft.records().count();
+        evicted.note(&topic, 0, mail, 0);
+        evicted.bound(|_| true);
+        let left = evicted.records().count();
         assert!(
             left < PRODUCERS_MAX && left > PRODUCERS_MAX / 4 * 3,
             "{left}"
         );
-        assert!(bereft.has("t", 0, mail), "another one's");
+        assert!(evicted.has("t", 0, mail), "another one's");
     }
 }

@@ -86,13 +86,13 @@ impl ProducerIds {
     /// The next id for `user`, when `given` ones are about to be issued before it.
     pub fn next(&self, given: i64, user: Option<&str>) -> i64 {
         let free = (self.next + OWNERS - 1) / OWNERS + given;
-        free * OWNERS + mark(user)
+        free * OWNERS + owner_tag(user)
     }
 
     /// Whether an id belongs to `user` or has no owner.
     pub fn may_use(&self, id: i64, user: &str) -> bool {
         let owned = self.owned_from.is_some_and(|from| id >= from);
-        !owned || [NOBODY, mark(Some(user))].contains(&owner(id))
+        !owned || [NO_OWNER, owner_tag(Some(user))].contains(&owner(id))
     }
 
     /// Notes that `id` is issued.
@@ -102,7 +102,7 @@ impl ProducerIds {
         self.recent.insert(id, wall_ms);
         let own = self.owners.entry(owner(id)).or_default();
         own.insert(id);
-        let too_many = owner(id) != NOBODY && own.len() > PRODUCERS_MAX / PRODUCERS_SHARES;
+        let too_many = owner(id) != NO_OWNER && own.len() > PRODUCERS_MAX / PRODUCERS_SHARES;
         let oldest = own.first().copied().filter(|_| too_many);
         oldest.into_iter().for_each(|oldest| self.remove(oldest));
         while self.recent.len() > PRODUCERS_MAX
@@ -138,7 +138,7 @@ impl ProducerIds {
 }
 
 /// The owner tag of anonymous users.
-pub(super) const NOBODY: i64 = 0;
+pub(super) const NO_OWNER: i64 = 0;
 
 /// The owner tag in an id.
 pub(super) fn owner(id: i64) -> i64 {
@@ -146,8 +146,8 @@ pub(super) fn owner(id: i64) -> i64 {
 }
 
 /// The owner tag of a user.
-fn mark(user: Option<&str>) -> i64 {
-    user.map_or(NOBODY, |user| {
+fn owner_tag(user: Option<&str>) -> i64 {
+    user.map_or(NO_OWNER, |user| {
         1 + i64::from(crc32c(user.as_bytes())) % (OWNERS - 1)
     })
 }
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_takes_ever_new_ids_pushes_out_his_own() {
+    fn a_user_with_many_new_ids_evicts_only_its_own() {
         let mut ids = ProducerIds::fresh(7);
         let first = ids.next(0, Some("mail"));
         ids.give(first, 0);

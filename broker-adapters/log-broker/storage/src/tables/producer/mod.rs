@@ -19,7 +19,7 @@ mod sequence;
 mod shares;
 
 pub(crate) use aborts::Aborts;
-pub(crate) use evicted::{Bereft, BereftRecord};
+pub(crate) use evicted::{Evicted, EvictedRecord};
 pub(crate) use ids::ProducerIds;
 pub(crate) use partition::{Aborted, ProducerRecord, Producers};
 pub(crate) use pending::{Follows, Pending};

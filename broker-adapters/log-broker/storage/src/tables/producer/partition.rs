@@ -150,13 +150,13 @@ impl Producers {
         &mut self,
         bound_ms: i64,
         bounds: &Bounds,
-        mut tell: impl FnMut(Producer, i64),
+        mut on_evict: impl FnMut(Producer, i64),
     ) {
         self.by_id.retain(|&id, state| {
             let (epoch, ms) = (state.epoch, state.appended_ms);
             let stays = state.transaction.is_some() || (ms > bound_ms && !bounds.forget(id, ms));
             if !stays {
-                tell(Producer { id, epoch }, ms);
+                on_evict(Producer { id, epoch }, ms);
             }
             stays
         });
@@ -249,7 +249,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn readers_are_told_of_all_that_was_given_up_together() {
+    fn readers_see_all_transactions_that_were_aborted_together() {
         let mut producers = Producers {
             open: BTreeMap::from([(10, 7), (20, 8), (30, 9)]),
             ..Producers::default()

@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn those_of_whoever_has_most_go_first() {
+    fn the_largest_owner_is_evicted_first() {
         // Owner 1 has a hundred, all later than the ten of owner 2.
         let many = (0..100).map(|n| (1 + (n << 16), 1_000 + n));
         let few = (0..10).map(|n| (2 + (n << 16), n));

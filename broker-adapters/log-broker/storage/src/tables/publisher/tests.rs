@@ -143,7 +143,7 @@ fn publish(tables: &mut Tables, user: Option<&str>, publisher: &str, count: i64)
 }
 
 #[test]
-fn whoever_fills_the_memory_of_all_publishers_costs_nobody_what_he_has_just_stored() {
+fn filling_the_memory_evicts_no_recent_records_of_others() {
     const BATCH: i64 = 8_192;
     let all = PUBLISHERS_OF_USER_MAX;
     // This also holds without user identities.

@@ -19,7 +19,7 @@ use crate::tables::producer::Producer;
 
 pub use error::TransactionError;
 pub(crate) use step::{Decision, Limits, Step};
-pub(crate) use table::{Pictured, Transaction, TransactionRecord, Transactions};
+pub(crate) use table::{Transaction, TransactionRecord, Transactions, TransactionsSnapshot};
 
 /// The state of a transactional id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -217,11 +217,11 @@ fn init(
     let mut decision = give_id(limits);
     if let Some(transaction) = known {
         if transaction.is_ongoing() {
-            decision.markers = markers(tables, transaction, shut_out(transaction), false);
+            decision.markers = markers(tables, transaction, next_epoch(transaction), false);
         }
         // The log may have been restored since the id's last use, so its next epochs may be in use.
         if transaction.producer.epoch < EPOCH_MAX && transaction.used_ms >= limits.opened_ms {
-            decision.producer = shut_out(transaction);
+            decision.producer = next_epoch(transaction);
             decision.entries.clear();
         }
     }
@@ -236,7 +236,7 @@ fn init(
 }
 
 /// The producer with the next epoch, which fences the current one.
-fn shut_out(transaction: &Transaction) -> Producer {
+fn next_epoch(transaction: &Transaction) -> Producer {
     Producer {
         epoch: transaction.producer.epoch.saturating_add(1),
         ..transaction.producer
@@ -294,7 +294,7 @@ fn add_partitions(
     let needed = held + new.iter().map(end_bytes).sum::<usize>();
     let bytes = new.iter().map(|(topic, _)| weight::partition(topic)).sum();
     check_room(tables, &transaction.owner, Taken::bytes(bytes))?;
-    if !tables.aborts.has_room(producer.id, tables.census.aborted) {
+    if !tables.aborts.has_room(producer.id, tables.counts.aborted) {
         return Err(TransactionError::TooManyAborted);
     }
     // The frame also holds the end entry, and the init entry of a producer that fences this one.
@@ -435,7 +435,7 @@ fn end(tables: &Tables, id: &Arc<str>, producer: Producer, commits: bool) -> Dec
 fn time_out(tables: &Tables, id: &Arc<str>, now_ms: i64) -> Decided {
     match tables.transactions.get(id) {
         Some(t) if t.is_ongoing() && t.deadline_ms() <= now_ms => {
-            Ok(ended(tables, id, t, shut_out(t), false))
+            Ok(ended(tables, id, t, next_epoch(t), false))
         }
         Some(t) => Ok(nothing(t.producer)),
         None => Err(TransactionError::UnknownProducer {

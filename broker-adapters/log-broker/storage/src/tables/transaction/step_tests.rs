@@ -156,7 +156,7 @@ fn too_many_aborted_transactions_keep_new_ones_from_beginning() {
         partitions: vec![("t".into(), 0)],
     };
     add.decide(&tables, &LIMITS).expect("added");
-    tables.census.aborted = limits::ABORTED_TRANSACTIONS_MAX;
+    tables.counts.aborted = limits::ABORTED_TRANSACTIONS_MAX;
     let refused = add.decide(&tables, &LIMITS);
     assert!(matches!(refused, Err(TransactionError::TooManyAborted)));
 }

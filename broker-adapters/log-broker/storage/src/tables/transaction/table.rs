@@ -50,7 +50,7 @@ pub(crate) struct Transaction {
 }
 
 /// A snapshot of all transactional ids.
-pub(crate) type Pictured = Vec<(Arc<str>, Arc<Transaction>)>;
+pub(crate) type TransactionsSnapshot = Vec<(Arc<str>, Arc<Transaction>)>;
 
 /// Group, topic and partition.
 type OffsetKey = (Arc<str>, Arc<str>, u32);
@@ -379,7 +379,7 @@ impl Transactions {
     }
 
     /// A snapshot of all ids.
-    pub fn picture(&self) -> Pictured {
+    pub fn snapshot(&self) -> TransactionsSnapshot {
         let all = self.by_id.iter();
         all.map(|(id, transaction)| (id.clone(), transaction.clone()))
             .collect()

@@ -3,17 +3,17 @@
 use std::io::ErrorKind;
 use std::sync::PoisonError;
 
-use super::Keeper;
+use super::Maintenance;
 use crate::base::error::AppendError;
 use crate::limits;
 use crate::recovery::records::Records;
 use crate::recovery::state::State;
 use crate::tables::shared::Dirty;
-use crate::tables::snapshot::{AT_ONCE, Picture, TopicRecord};
-use crate::tables::{Aftermath, Tables};
+use crate::tables::snapshot::{AT_ONCE, Snapshot, TopicRecord};
+use crate::tables::{PendingCleanup, Tables};
 use crate::writer::syncing::{sync_files, sync_names};
 
-impl Keeper {
+impl Maintenance {
     /// Whether the WAL is as large as it may be. The writer makes a checkpoint itself then, or
     /// waits for the one that is being made: the maintenance thread may be waiting for the writer.
     pub fn lacks_room(&self, position: u64) -> bool {
@@ -52,12 +52,12 @@ impl Keeper {
             progress.has_closed = false;
             drop(progress);
             let dirty = self.shared.dirty().take_to_sync();
-            *tables.picture() = Some(Picture::default());
+            *tables.snapshot() = Some(Snapshot::default());
             (self.state(&tables), dirty)
         };
         state.topics = self.topics();
         // Producers that were evicted during the snapshot are in none of its partitions.
-        state.bereft = Records::Now(self.shared.tables().bereft.clone());
+        state.evicted = Records::Now(self.shared.tables().evicted.clone());
         let synced = sync_files(&dirty);
         // Close these before opening anything, because they may use all of the process's
         // descriptors.
@@ -68,7 +68,7 @@ impl Keeper {
             if error.is_out_of_files() {
                 // The open failed, so no sync was attempted and a retry is safe.
                 self.shared.dirty().put_back(dirty);
-                return Err(AppendError::passing(error));
+                return Err(AppendError::transient(error));
             }
             // After a failed sync the same call may succeed and mean nothing: the log stops.
             return Err(self.shared.fail(&error));
@@ -77,7 +77,7 @@ impl Keeper {
             Ok(bytes) => self.progress().checkpoint_bytes = bytes,
             Err(error) => {
                 // The old checkpoint is still valid, and the segments are synced: nothing is lost.
-                self.shared.dirty().note_aftermath(Aftermath {
+                self.shared.dirty().note_cleanup(PendingCleanup {
                     sealed: dirty.sealed,
                     unneeded: dirty.unneeded,
                     unneeded_dirs: dirty.unneeded_dirs,
@@ -87,7 +87,7 @@ impl Keeper {
                     ErrorKind::FileTooLarge | ErrorKind::InvalidData => {
                         AppendError::Checkpoint(error)
                     }
-                    _ if error.may_pass() => AppendError::passing(error),
+                    _ if error.may_pass() => AppendError::transient(error),
                     _ => self.shared.fail(&error),
                 });
             }
@@ -101,15 +101,15 @@ impl Keeper {
 
     /// All topics as of the start of the snapshot. Appends continue meanwhile.
     fn topics(&self) -> Vec<TopicRecord> {
-        let look = || {
+        let copy_step = || {
             let tables = self.shared.tables();
-            let mut picture = tables.picture();
-            let all = picture.as_mut()?.look(&tables.topics, AT_ONCE);
-            if all { picture.take() } else { None }
+            let mut snapshot = tables.snapshot();
+            let all = snapshot.as_mut()?.copy_step(&tables.topics, AT_ONCE);
+            if all { snapshot.take() } else { None }
         };
         loop {
-            if let Some(picture) = look() {
-                return picture.finish();
+            if let Some(snapshot) = copy_step() {
+                return snapshot.finish();
             }
         }
     }
@@ -117,7 +117,7 @@ impl Keeper {
     /// The state without its topics.
     fn state(&self, tables: &Tables) -> State {
         let identity = &self.shared.identity;
-        let mut state = State::but_for_topics(
+        let mut state = State::without_topics(
             tables,
             identity.log_id,
             identity.generation,
