@@ -1,20 +1,14 @@
-//! The operator's side of the store.
+//! The operator's side of the store, with one module for each task.
 //!
-//! One file for each thing an operator does, each with one entry point:
+//! - Reports: [`status`], [`census`] (waiting messages), [`messages`], [`inspect`] (the dashboard's
+//!   searches), [`ledger`] (reconciliation), [`audit`], [`open_alerts`], [`disk`] and [`doctor`].
+//! - Destinations: [`declare`], [`operate`] (pause, remove, rename) and [`logs`].
+//! - Messages: [`request`] (resend, discard), [`edit`], [`import`], [`erase`], [`timers`] and
+//!   [`dedup`].
+//! - The whole store: [`adopt`], [`maintain`] (partitions and retention) and [`protect`].
 //!
-//! - [`migrate`]: create or upgrade the schema; [`version`]: say exactly what is wrong with it.
-//! - [`declare`]: destinations and their routes.
-//! - [`status`], [`look`]: what stands, at a glance and in detail; [`census`]: what waits.
-//! - [`inspect`]: searches and history, for the dashboard.
-//! - [`request`]: ask the leader of a destination for something.
-//! - [`ledger`]: what was committed, for a reconciliation.
-//! - [`operate`]: pause, remove and rename destinations; decide about unrouted messages.
-//! - [`adopt`]: this store, a copy or one that was set back, is now the one.
-//! - [`logs`]: which log it is, where an address does not say.
-//! - [`import`]: a file's messages, with its position.
-//!
-//! Every call is one transaction of its own (`migrate`: one for each migration), without statements that outlive it:
-//! so all of it works behind a transaction-mode pooler.
+//! Calls run in transactions of their own and keep no prepared statement, so they all work behind a
+//! transaction-mode pooler.
 
 mod adopt;
 mod audit;

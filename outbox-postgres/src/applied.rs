@@ -10,7 +10,8 @@ use uuid::Uuid;
 
 use crate::inbox::{PostgresInbox, failed};
 
-/// From one consumer to the next by the index: the tables hold a row for each message.
+/// Skips from one consumer to the next in the index, because the tables have a row for each
+/// message.
 const CONSUMERS: &str = "with recursive next (consumer) as (
         (select consumer from {schema}.inbox order by consumer limit 1)
         union all
@@ -34,15 +35,16 @@ const APPLIED: &str = "select message_id, accepted_at from {schema}.inbox
 const AMONG: &str = "select message_id, accepted_at from {schema}.inbox
       where consumer = $1 and message_id = any ($2)";
 
-/// What a role needs `select` on.
+/// The tables on which the role needs `select`.
 const LOOKED_AT: [&str; 3] = ["inbox", "inbox_dead", "inbox_pruned"];
 
 impl PostgresInbox {
-    /// The consumers that have applied something, or given it up, by name. The role needs `select` on `inbox`, on
-    /// `inbox_dead` and on `inbox_pruned`, as all of this does.
+    /// Returns the consumers that have applied or dead-lettered a message, sorted by name. Like the
+    /// other reads for a reconciliation, it needs `select` on `inbox`, `inbox_dead` and
+    /// `inbox_pruned`.
     ///
     /// # Errors
-    /// What the database says.
+    /// If the database returns an error.
     pub async fn consumers(&self) -> Result<Vec<String>, InboxError> {
         let rows = self.look(self.statement(CONSUMERS)).await?;
         let names = rows.iter().map(|row| row.try_get(0));
@@ -52,7 +54,7 @@ impl PostgresInbox {
     /// Whether `consumer` has applied something before `time` that was not pruned.
     ///
     /// # Errors
-    /// What the database says.
+    /// If the database returns an error.
     pub async fn reaches_back(
         &self,
         consumer: &str,
@@ -64,11 +66,12 @@ impl PostgresInbox {
         Ok(found.map_err(failed)?.unwrap_or(false))
     }
 
-    /// Up to when ids of `consumer` were pruned; `None`: none ever was. Asked behind what was read, it also tells of what was
-    /// pruned meanwhile. An inbox that an older version has made does not know.
+    /// Returns the time up to which the ids of `consumer` were pruned, or `None` if none ever was.
+    /// Call it after reading the ids, so that it also covers concurrent pruning. An inbox of an
+    /// older version does not record this.
     ///
     /// # Errors
-    /// What the database says.
+    /// If the database returns an error.
     pub async fn pruned_up_to(&self, consumer: &str) -> Result<Option<DateTime<Utc>>, InboxError> {
         let there = self.look(self.statement(NOTES_PRUNED)).await?;
         if there.is_empty() {
@@ -80,10 +83,11 @@ impl PostgresInbox {
         up_to.map_err(failed)
     }
 
-    /// What `consumer` has applied since `since`: at most `limit` messages whose ids come after `after`, by id.
+    /// Returns what `consumer` has applied since `since`: at most `limit` messages whose ids come
+    /// after `after`, sorted by id.
     ///
     /// # Errors
-    /// What the database says.
+    /// If the database returns an error.
     pub async fn applied(
         &self,
         consumer: &str,

@@ -1,4 +1,5 @@
-//! `NOTIFY` as a bell: rare messages need not wait for a relay that seldom looks.
+//! Wake-up notifications with `NOTIFY`, so that infrequent messages need not wait for a long poll
+//! interval.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What a consumer's inbox keeps of the records that no handler could apply.
+//! Reads and deletes an inbox's dead letters: the records that no handler could apply.
 
 use outbox_core::{
     ConsumerFailures, DeadLetter, DeadLetterContent, DeadLetterFilter, InboxError, StoreError,
@@ -13,7 +13,7 @@ use crate::inbox_admin::{NoPrivilege, NoSchema};
 use crate::inbox_pool::OwnTx;
 use crate::store::BEGIN;
 
-/// Without what the records say: readers have no right to that.
+/// Omits the records' contents, on which readers have no privilege.
 const LIST: &str = r#"select id, consumer, message_id, topic, "partition", "offset", attempts::bigint,
             error, dead_at
        from {schema}.inbox_dead d
@@ -38,7 +38,7 @@ const FORGOTTEN: &str = "select distinct f.message_id from {schema}.inbox_final 
                          where (d.consumer, d.message_id) = (f.consumer, f.message_id))
       order by f.message_id limit $3";
 
-/// What a role needs rights on.
+/// The tables on which the role needs privileges.
 const LOOKED_AT: [&str; 2] = ["inbox", "inbox_dead"];
 
 const REMOVE: &str = "delete from {schema}.inbox_dead where id = $1 returning consumer, message_id";
@@ -96,10 +96,10 @@ impl PostgresInbox {
     }
 
     /// Dead letters, oldest first. The role needs `select` on `inbox` and on the columns of
-    /// `inbox_dead` that are answered.
+    /// `inbox_dead` that are returned.
     ///
     /// # Errors
-    /// What the database says.
+    /// If the database returns an error.
     pub async fn dead_letters(
         &self,
         filter: &DeadLetterFilter,
@@ -148,10 +148,10 @@ impl PostgresInbox {
             .map_err(|error| self.denied(error, "select", &["inbox_final"]))
     }
 
-    /// One dead letter with what it says; `None` when there is none of that id.
+    /// Returns one dead letter with its contents, or `None` if `id` does not exist.
     ///
     /// # Errors
-    /// What the database says.
+    /// If the database returns an error.
     pub async fn dead_letter_content(
         &self,
         id: i64,
@@ -174,11 +174,11 @@ impl PostgresInbox {
         .transpose()
     }
 
-    /// Deletes a dead letter and releases the key that it blocks; `false` when there is none of that
-    /// id. The role needs `delete` on `inbox_dead`.
+    /// Deletes a dead letter and releases the key that it blocks. Returns `false` if `id` does not
+    /// exist. The role needs `delete` on `inbox_dead`.
     ///
     /// # Errors
-    /// What the database says.
+    /// If the database returns an error.
     pub async fn remove_dead_letter(&self, id: i64) -> Result<bool, InboxError> {
         let mut tx = self.begin_looking().await?;
         let removed: Option<(String, Option<uuid::Uuid>)> =
@@ -195,12 +195,13 @@ impl PostgresInbox {
         Ok(removed.is_some())
     }
 
-    /// A transaction in which nobody's code stands for the inbox: an operator may be a superuser.
+    /// Begins a transaction, and checks that no untrusted role has put code into the schema,
+    /// because an operator may be a superuser.
     pub(crate) async fn begin_looking(&self) -> Result<OwnTx, InboxError> {
         let mut tx = self.begin_own(BEGIN).await?;
         let own = refuse_strangers(self.schema(), &mut *tx).await;
         own.map_err(|error| match error {
-            // The consumer's own schema, which its inbox makes.
+            // The consumer's inbox creates this schema, not `outbox migrate`.
             StoreError::Schema { .. } => {
                 InboxError::Other(NoSchema(self.schema().to_owned()).into())
             }
@@ -209,8 +210,8 @@ impl PostgresInbox {
         Ok(tx)
     }
 
-    /// The inbox is the consumer's own: none of the outbox's roles has rights on what its records say. `tables` are those
-    /// that `rights` are missing on.
+    /// Converts `error`, with a hint to grant `privileges` on `tables` if access was denied. The
+    /// inbox belongs to the consumer, so none of the outbox's roles may read its records' contents.
     pub(crate) fn denied(&self, error: sqlx::Error, rights: &str, tables: &[&str]) -> InboxError {
         let code = error.as_database_error().and_then(|e| e.code());
         if code.as_deref() != Some("42501") {

@@ -1,11 +1,11 @@
-//! Looks for everything that is known to hurt.
+//! Checks the server and the store for known problems.
 //!
-//! Each check has a stable name, answers at least one finding (an `Ok` too, so that one sees what was
-//! looked at), and where all is not well a cure that can be pasted. `docs/operations/doctor.md` lists
-//! them; a test holds that list and the checks together.
+//! Each check has a stable name and returns at least one finding. An `Ok` finding shows what was
+//! checked, and any other has a hint that can be pasted. `docs/operations/doctor.md` lists the
+//! checks, and a test keeps that list complete.
 //!
-//! Some views hide other users' sessions from a login without `pg_read_all_stats`: then a check
-//! may see less, never more.
+//! Some views hide other users' sessions from a login without `pg_read_all_stats`. A check may then
+//! miss a problem, but reports no false one.
 
 mod data;
 mod destinations;
@@ -23,7 +23,7 @@ use outbox_core::{Finding, Severity, StoreError};
 use crate::admin::{Desk, status, version};
 use crate::role::{READER, Takes};
 
-/// Checks whose error leaves nothing to be said about the data.
+/// If one of these checks fails, the data cannot be checked.
 const STOPPERS: [&str; 2] = ["schema", "recovery"];
 
 /// Runs every check. Without a usable schema only those of the server run.
@@ -31,14 +31,14 @@ pub(crate) async fn doctor(desk: &Desk<'_>) -> Result<Vec<Finding>, StoreError> 
     let mut tx = desk.begin_anywhere().await?;
     let checked = version::check(desk, &mut tx).await;
     if checked.is_err() {
-        // The server answers nothing more in a transaction where it denied something.
+        // A denied statement has aborted the transaction.
         drop(tx);
         tx = desk.begin_anywhere().await?;
     }
     let schema = schema(checked.takes(READER, desk.pool))?;
     let mut findings = vec![schema];
     findings.extend(server::server(desk, &mut tx).await?);
-    // Without the schema there is nothing to look at, and a standby does not say who it is.
+    // Without the schema there is no data to check, and a standby cannot report its identity.
     let stops = |f: &Finding| f.severity == Severity::Error && STOPPERS.contains(&&*f.check);
     if findings.iter().any(stops) {
         return Ok(findings);
@@ -81,7 +81,7 @@ fn schema(checked: Result<i64, StoreError>) -> Result<Finding, StoreError> {
     }
 }
 
-/// All is well.
+/// Returns the finding of a check that passed.
 fn ok(check: &str, text: impl Into<String>) -> Finding {
     Finding {
         severity: Severity::Ok,
@@ -91,7 +91,7 @@ fn ok(check: &str, text: impl Into<String>) -> Finding {
     }
 }
 
-/// Something is not.
+/// Returns the finding of a check that found a problem.
 fn bad(
     severity: Severity,
     check: &str,
@@ -114,7 +114,7 @@ fn count(number: impl TryInto<u64>, noun: &str) -> String {
     }
 }
 
-/// A length of time for a sentence.
+/// Formats a duration for a finding's text.
 fn duration(seconds: f64) -> String {
     match seconds {
         s if s < 120.0 => format!("{s:.0} s"),

@@ -14,13 +14,12 @@ use crate::sql::{ENQUEUE, ENQUEUE_MANY, Statements};
 /// Most messages of one call to the server; `enqueue_all` sends longer lists in several.
 const BATCH_MESSAGES_MAX: usize = 10_000;
 
-/// Most payload of one call to the server, in bytes (16 MiB): what the server holds twice while it
-/// inserts.
+/// The most payload bytes in one call (16 MiB). The server holds them twice while it inserts.
 const BATCH_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Enqueues messages inside the caller's transaction: they are committed with it, or not at all.
 ///
-/// Cheap to clone. Needs only the rights of `outbox_writer`.
+/// Cheap to clone. Needs only the privileges of `outbox_writer`.
 #[derive(Clone)]
 pub struct Outbox {
     pub(crate) statements: Arc<Statements>,
@@ -58,8 +57,8 @@ impl Outbox {
         self
     }
 
-    /// Calls `current` for each message without a `traceparent` header, and adds the headers it answers
-    /// (`traceparent` and `tracestate` of the current span; none when there is no span).
+    /// Calls `current` for each message without a `traceparent` header, and adds the headers it
+    /// returns (`traceparent` and `tracestate` of the current span; none when there is no span).
     pub fn with_trace_context(
         mut self,
         current: impl Fn() -> Headers + Send + Sync + 'static,
@@ -68,13 +67,13 @@ impl Outbox {
         self
     }
 
-    /// Enqueues one message; answers its id. One round trip, or three if it is the transaction's
+    /// Enqueues one message and returns its id. One round trip, or three if it is the transaction's
     /// first write.
     ///
     /// # Errors
     /// [`StoreError::Invalid`] when the message breaks a limit: nothing was written, and the
-    /// transaction can go on. [`StoreError::Refused`] when there is no transaction. Any other error has
-    /// aborted it.
+    /// transaction can continue. [`StoreError::Refused`] when there is no transaction. Any other
+    /// error has aborted it.
     ///
     /// # Cancellation
     /// When the future is dropped the message may or may not be in the transaction: roll back.
@@ -93,8 +92,8 @@ impl Outbox {
         Ok(message.id)
     }
 
-    /// Enqueues many messages in their order; answers their ids. One round trip for each
-    /// 10,000 messages or 16 MiB.
+    /// Enqueues many messages in order, and returns their ids. One round trip for each 10,000
+    /// messages or 16 MiB.
     ///
     /// # Errors
     /// As [`Outbox::enqueue`]; [`StoreError::Invalid`] comes before anything was written.
@@ -130,11 +129,12 @@ impl Outbox {
         Ok(ids)
     }
 
-    /// Wakes relays that seldom look (`relay.poll_idle` above a second) when this transaction is committed, or at
-    /// once outside of one. For rare messages: the server lets transactions that do this commit one by one.
+    /// Sends a `NOTIFY` that wakes relays whose `relay.poll_idle` exceeds 1 s: at commit, or
+    /// immediately outside a transaction. Use it only for infrequent messages, because PostgreSQL
+    /// serializes the commits of notifying transactions.
     ///
     /// # Errors
-    /// [`StoreError::Outage`] and the like; in a transaction it is aborted then.
+    /// Any database error, such as [`StoreError::Outage`]. It aborts an open transaction.
     pub async fn ring(&self, connection: &mut PgConnection) -> Result<(), StoreError> {
         let ring = AssertSqlSafe(bell::ring(&self.statements, &self.schema));
         connection.execute(ring).await.or_store("ring")?;
@@ -214,7 +214,7 @@ impl Outbox {
     }
 }
 
-/// Refuses a connection that is in no transaction, where the message would be committed at once.
+/// Rejects a connection that is in no transaction, where the message would be committed at once.
 pub(crate) async fn check_transaction(tx: &mut PgConnection) -> Result<(), StoreError> {
     const POINT: &str = "savepoint outbox_enqueue; release savepoint outbox_enqueue";
     const NO_ACTIVE_SQL_TRANSACTION: &str = "25P01";
@@ -232,7 +232,7 @@ pub(crate) async fn check_transaction(tx: &mut PgConnection) -> Result<(), Store
     }
 }
 
-/// `None` stands for no headers.
+/// Returns `None` if the message has no headers.
 pub(crate) fn headers(message: &Message) -> Option<&Headers> {
     (!message.headers.is_empty()).then_some(&message.headers)
 }

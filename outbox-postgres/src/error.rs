@@ -1,4 +1,4 @@
-//! What the server says, as the errors of the contract.
+//! Converts the errors of sqlx and the server to [`StoreError`].
 
 use outbox_core::StoreError;
 
@@ -7,7 +7,7 @@ use crate::role::ANY_ROLE;
 const READ_ONLY: &str = "connect to the primary: this server is read-only. A logical subscriber \
      is read-only to the outbox until its subscription is disabled";
 
-/// `error`, which happened while doing `context` (as in "failed to {context}").
+/// Converts `error`. `context` completes "failed to …".
 pub(crate) fn store_error(context: &str, error: sqlx::Error) -> StoreError {
     match &error {
         sqlx::Error::Io(_)
@@ -25,7 +25,7 @@ pub(crate) fn store_error(context: &str, error: sqlx::Error) -> StoreError {
     }
 }
 
-/// Sorts by SQLSTATE; Appendix A of the PostgreSQL manual lists them.
+/// Classifies by SQLSTATE; Appendix A of the PostgreSQL manual lists them.
 fn from_sqlstate(context: &str, code: &str, message: &str, error: sqlx::Error) -> StoreError {
     let refused = |cure: &str| StoreError::Refused {
         problem: message.to_owned(),
@@ -68,7 +68,7 @@ fn other(context: &str, error: sqlx::Error) -> StoreError {
     }
 }
 
-/// An error of our own about something the store holds that cannot be.
+/// Returns the error for stored data that is invalid.
 pub(crate) fn damaged(context: &str, what: impl Into<String>) -> StoreError {
     StoreError::Other {
         context: context.to_owned(),
@@ -88,7 +88,7 @@ pub(crate) fn rewritten(context: &str) -> StoreError {
     StoreError::Outage(text.into())
 }
 
-/// Turns `Result<_, sqlx::Error>` into the contract's, naming what was being done.
+/// Converts a sqlx error to a [`StoreError`] that names the failed operation.
 pub(crate) trait OrStoreError<T> {
     /// `context` completes "failed to …".
     fn or_store(self, context: &str) -> Result<T, StoreError>;

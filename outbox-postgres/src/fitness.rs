@@ -50,7 +50,7 @@ pub(crate) async fn is_linked(
     row.and_then(|row| row.try_get(0)).or_store(CONTEXT)
 }
 
-/// What the store says about itself.
+/// The result of `check.sql`.
 struct Facts {
     in_recovery: bool,
     row_security: bool,

@@ -1,34 +1,36 @@
-//! Gaps: seqs that were taken but are not there (yet).
+//! Gaps: seqs that were allocated, but have no visible row yet.
 //!
-//! A seq is taken before its transaction commits, so a reader sees 7 before 6. Skipping 6 loses a
-//! message, waiting for the oldest transaction stalls everything behind one long one. So 6 becomes a
-//! gap, which is read again when somebody who may have taken it has ended, and forgotten when nobody
-//! is left.
+//! A seq is allocated before its transaction commits, so a reader can see 7 before 6. Skipping 6
+//! would lose a message. Waiting for the oldest transaction would let one long transaction stall
+//! everything. So 6 becomes a gap. It is read again when a transaction that may own it has ended,
+//! and closed when no such transaction is left.
 //!
-//! A gap says only *where* a row may still appear. *Which* row is new there is told by its xid and two
-//! snapshots (`reading`), so gaps that lie close together may be taken as one without any harm: however
-//! many seqs are rolled back, there are never more than [`GAPS_MAX`]. `docs/internals/gaps.md` has the proof; this
-//! module keeps the books and knows no database.
+//! A gap records only *where* a row may still appear. The row's xid and two snapshots decide
+//! *whether* it is new (`reading`). Nearby gaps can therefore be merged safely, and there are never
+//! more than [`GAPS_MAX`], however many seqs are rolled back. `docs/internals/gaps.md` has the
+//! proof. This module does no I/O.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use outbox_core::Seq;
 
-/// Most gaps kept; beyond it those that lie closest together become one. Each costs 50 bytes here and
-/// 20 in the store; too few cost reading rows again that lie between.
+/// The most gaps in memory. Beyond it, the closest ones are merged. Each costs 50 bytes here and 20
+/// in the store. A lower limit would re-read more rows between merged gaps.
 pub(crate) const GAPS_MAX: usize = 1_024;
 
-/// Most of them written with a settlement, up to twenty times a second.
+/// The most gaps that a settle writes, which happens up to twenty times a second.
 pub(crate) const GAPS_STORED_MAX: usize = 128;
 
-/// Most single seqs that are looked up with every page, whoever has ended: cheaper than a statement more.
+/// The most single seqs that every page looks up, whether or not a transaction has ended. That is
+/// cheaper than an extra statement.
 pub(crate) const LOOK_UP_SEQS_MAX: usize = 256;
 
-/// Gaps younger than this are looked up so: their transactions end within milliseconds, most often.
+/// Every page looks up gaps younger than this, because their transactions usually end within
+/// milliseconds.
 const YOUNG: Duration = Duration::from_secs(1);
 
-/// Most stretches that are read again for the rows of transactions that took long.
+/// The most ranges that are re-read for the rows of long transactions.
 const SPANS_MAX: usize = 16;
 
 /// A gap this old is also closed by locks: `xmin` is held back by any transaction of the cluster,
@@ -38,28 +40,29 @@ const LOCK_RULE_AGE: Duration = Duration::from_millis(400);
 /// How often the lock table is read while such a gap is open.
 const LOCK_READ_PERIOD: Duration = Duration::from_millis(250);
 
-/// Longest time between two looks while gaps are open and nothing new is written, so that one that stays
-/// open for hours costs little: a late message waits so much longer.
+/// The longest interval between two checks of open gaps while nothing new is written. It keeps a
+/// gap cheap that stays open for hours, and delays a late message by at most this long.
 const LOOK_PERIOD_MAX: Duration = Duration::from_millis(100);
 
-/// One open gap; its first seq is the key it is kept under.
+/// One open gap. Its first seq is its key in the map.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Gap {
     hi: Seq,
-    /// Every transaction that could have taken one of the seqs has an xid below this one. `None` until a
-    /// settle has taken an xid after the page that found the gap.
+    /// Every transaction that could have taken one of the seqs has an xid below this one. `None`
+    /// until a settle has taken an xid after the page that found the gap.
     fence: Option<u64>,
     opened: Duration,
-    /// Nothing in it was handed out; otherwise only its xid tells a new row.
+    /// No row in it was handed out. Otherwise only a row's xid shows whether it is new.
     exact: bool,
-    /// Nobody who holds the lock on the log could have taken one of the seqs: it closes with the next page.
+    /// No transaction that holds a lock on the message table can own one of the seqs, so the next
+    /// page closes the gap.
     released: bool,
     /// Its age when the lock table last showed a transaction that could have taken one of the seqs.
     held_for: Duration,
 }
 
 impl Gap {
-    /// Takes in the gap that begins at `lo`, behind this one.
+    /// Merges the following gap, which begins at `lo`, into this one.
     fn absorb(&mut self, lo: Seq, next: &Self) {
         self.exact = self.exact && next.exact && lo == self.hi + 1;
         self.hi = next.hi;
@@ -70,8 +73,8 @@ impl Gap {
     }
 }
 
-/// A fence for seqs that may not have been read yet: the sequence had reached `through` before `xid`
-/// was allocated. Every transaction that took one of those seqs thus has a lower xid.
+/// A fence for seqs that may not have been read yet: the sequence had reached `through` before
+/// `xid` was allocated. Every transaction that took one of those seqs thus has a lower xid.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct EarlyFence {
     pub(crate) through: Seq,
@@ -89,7 +92,7 @@ impl EarlyFence {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LookUp {
     pub(crate) seqs: Vec<Seq>,
-    /// Every gap from this seq on is in `seqs`, whole; `None`: there is none.
+    /// `seqs` contains every gap from this seq on. `None` if `seqs` is empty.
     from: Option<Seq>,
 }
 
@@ -98,15 +101,15 @@ pub(crate) struct LookUp {
 pub(crate) struct Gaps {
     /// Open gaps by first seq; they never overlap.
     open: BTreeMap<Seq, Gap>,
-    /// When they were last looked at, and when the lock table was last read.
+    /// When the gaps were last checked, and when the lock table was last read.
     looked_at: Option<Duration>,
     locks_read_at: Option<Duration>,
-    /// Since they were last stored.
+    /// The gaps have changed since they were last stored.
     changed: bool,
 }
 
 impl Gaps {
-    /// Takes over what the store holds. `exact`: nothing in it was handed out.
+    /// Loads the stored gaps. `exact` means that no row in them was handed out.
     pub(crate) fn load(stored: &[(Seq, Seq)], exact: bool) -> Self {
         let mut gaps = Self::default();
         for &(lo, hi) in stored {
@@ -128,7 +131,7 @@ impl Gaps {
         self.changed = true;
     }
 
-    /// A page found these seqs missing. They lie behind every gap that is open.
+    /// Adds the seqs that a page found missing. They follow every open gap.
     pub(crate) fn discover(&mut self, missing: &[(Seq, Seq)], now: Duration) {
         for &(lo, hi) in missing {
             self.insert(lo, hi, now, true);
@@ -176,7 +179,8 @@ impl Gaps {
         (count, held.fold(age.min(LOCK_RULE_AGE), Duration::max))
     }
 
-    /// Whether it is time to look again: often while gaps are young, rarely once all are old.
+    /// Returns whether the gaps are due for a check: often while one is young, rarely once all are
+    /// old.
     pub(crate) fn wants_a_look(&self, now: Duration) -> bool {
         let youngest = self.open.values().map(|gap| gap.opened).max();
         let (Some(opened), Some(looked_at)) = (youngest, self.looked_at) else {
@@ -185,13 +189,14 @@ impl Gaps {
         now.saturating_sub(looked_at) >= look_period(now.saturating_sub(opened))
     }
 
-    /// The youngest gaps, none of which begins below `floor`: as many as are looked up with every page.
+    /// Records a check, and returns as many of the youngest gaps as a page looks up. None begins
+    /// below `floor`.
     pub(crate) fn look_up(&mut self, floor: Seq, now: Duration) -> LookUp {
         self.looked_at = Some(now);
         self.youngest(floor, now)
     }
 
-    /// Returns what [`Gaps::look_up`] would, without recording a look.
+    /// Returns what [`Gaps::look_up`] would, without recording a check.
     pub(crate) fn youngest(&self, floor: Seq, now: Duration) -> LookUp {
         let mut look = LookUp::default();
         let young = |gap: &Gap| gap.exact && now.saturating_sub(gap.opened) < YOUNG;
@@ -207,8 +212,9 @@ impl Gaps {
         look
     }
 
-    /// What must be read again before anything newer is handed out, now that `ended` (or a later
-    /// transaction) has ended, beside what was looked up: few stretches, both ends included, in order.
+    /// Returns the ranges to re-read before any newer row is handed out, now that transaction
+    /// `ended` or a later one has ended. They are few, inclusive and sorted, and exclude what was
+    /// `looked_up`.
     pub(crate) fn owed(&self, ended: u64, looked_up: &LookUp) -> Vec<(Seq, Seq)> {
         let may_hold = |gap: &Gap| gap.fence.is_none_or(|fence| ended < fence);
         let below = looked_up.from.unwrap_or(Seq::MAX);
@@ -217,8 +223,8 @@ impl Gaps {
         join(gaps, SPANS_MAX)
     }
 
-    /// A row was read that became visible. Answers whether it was in an open gap, where it is none any more:
-    /// between gaps everything was handed out.
+    /// Removes the seq of a newly visible row from its gap. Returns false if it was in no open gap,
+    /// which means that the row was already handed out.
     pub(crate) fn saw(&mut self, seq: Seq) -> bool {
         let full = self.open.len() >= GAPS_MAX;
         let Some((&lo, gap)) = self.open.range_mut(..=seq).next_back() else {
@@ -243,7 +249,8 @@ impl Gaps {
         true
     }
 
-    /// Everything that a snapshot with this `xmin` shows was read: forgets the gaps that nobody is left for.
+    /// Closes the gaps that no transaction can still fill. Every row that a snapshot with this
+    /// `xmin` shows must have been read.
     pub(crate) fn close(&mut self, xmin: u64) {
         let dead = |gap: &Gap| gap.released || gap.fence.is_some_and(|fence| fence <= xmin);
         let before = self.open.len();
@@ -264,7 +271,8 @@ impl Gaps {
         wants
     }
 
-    /// The lowest xid that holds the lock on the log now, after the last page; `None` when nobody does.
+    /// Records the lowest xid that holds a lock on the message table, as read after the last page.
+    /// `None` means that no transaction holds one.
     pub(crate) fn locks_read(&mut self, oldest: Option<u64>) {
         for gap in self.open.values_mut() {
             gap.released = match (oldest, gap.fence) {
@@ -281,13 +289,13 @@ impl Gaps {
         }
     }
 
-    /// Whether they are others than when they were last stored.
+    /// Returns whether the gaps have changed since they were last stored.
     pub(crate) fn have_changed(&self) -> bool {
         self.changed
     }
 
-    /// They were stored by the transaction `xid`. It was taken after every page so far, and so fences what
-    /// has no fence yet.
+    /// Records that transaction `xid` has stored the gaps. It was allocated after every page so
+    /// far, so it fences the gaps that have no fence yet.
     pub(crate) fn stored(&mut self, xid: u64) {
         self.changed = false;
         self.fence(xid);
@@ -309,12 +317,12 @@ impl Gaps {
     }
 }
 
-/// How long to wait between two looks at something that has been missing for `age`.
+/// Returns the interval between two checks of a seq that has been missing for `age`.
 pub(crate) fn look_period(age: Duration) -> Duration {
     (age / 8).min(LOOK_PERIOD_MAX)
 }
 
-/// At most `count` ranges that cover these (sorted, apart): those that lie closest together become one.
+/// Merges the closest of these sorted, disjoint ranges until at most `count` are left.
 pub(crate) fn join(ranges: Vec<(Seq, Seq)>, count: usize) -> Vec<(Seq, Seq)> {
     if ranges.len() <= count {
         return ranges;
@@ -330,8 +338,8 @@ pub(crate) fn join(ranges: Vec<(Seq, Seq)>, count: usize) -> Vec<(Seq, Seq)> {
     joined
 }
 
-/// For each range whether it stays apart from the one before it, so that `count` groups are left: the
-/// first does, and those that are farthest away.
+/// Returns for each range whether it starts one of `count` groups. The first range does, and so do
+/// those farthest from their predecessors.
 fn farthest(ranges: &[(Seq, Seq)], count: usize) -> Vec<bool> {
     let distance = |place: &usize| ranges[*place].0 - ranges[*place - 1].1;
     let mut places: Vec<usize> = (1..ranges.len()).collect();

@@ -1,4 +1,4 @@
-//! The books of gaps.
+//! Opening, splitting, merging and closing gaps.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Notices that rows were deleted behind which a session parks messages ([`HeldKeys`]).
+//! Detects the deletion of the rows that make a session park messages ([`HeldKeys`]).
 
 use std::time::Instant;
 

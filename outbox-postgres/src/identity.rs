@@ -1,29 +1,30 @@
-//! Which store this is: a copy of it must not publish, and no two may publish under one name.
+//! The store's identity. A copy must not publish, and no two stores may publish under one name.
 //!
-//! Brokers know a store's messages by its *history*, a random id, and their seqs. Whatever is inside
-//! a database is copied with it, so the store also notes where it was last at home, and each session
-//! compares that with what it finds ([`Known::find`]):
+//! Brokers identify a store's messages by its *history*, a random id, and their seqs. Everything in
+//! a database is copied with it, so the store also records its last location. Each session compares
+//! that with the server that it has reached ([`StoredIdentity::find`]):
 //!
-//! | found | means | then |
+//! | found | meaning | action |
 //! |---|---|---|
-//! | no row | no relay has opened it yet | it is at home here |
-//! | another cluster, database or table | a dump was restored, a database copied | stop until `outbox adopt` |
-//! | the same start of the server | the very same running server | go on; a new way to it is noted |
-//! | another start, reached as before | restarted, failed over, restored in place | go on |
-//! | another start, reached in a new way | moved, or a copy beside the original | stop until `outbox adopt` |
-//! | going on, on another timeline | promoted: the last transactions may be gone | the history is *inherited* |
+//! | no row | no relay has opened the store yet | record this location |
+//! | another cluster, database or table | restored dump, or copy | stop until `outbox adopt` |
+//! | same server start time | the same running server | continue, and record a new address |
+//! | new start time, known address | restart, failover, or restore in place | continue |
+//! | new start time, new address | moved, or a copy | stop until `outbox adopt` |
+//! | continuing on a new timeline | promoted: recent commits may be lost | *inherit* the history |
 //!
-//! An inherited history lets brokers drop the duplicates of a switchover. If a broker holds something
-//! that the promoted server lacks, the relay reports it and a new history starts ([`diverged`]). The
-//! next restart ends the inheritance, so that a restored snapshot or a clone never has it.
+//! An inherited history lets brokers drop the duplicates of a switchover. If a broker holds
+//! something that the promoted server lacks, the relay reports it and a new history starts
+//! ([`diverged`]). The next restart ends the inheritance, so that a restored snapshot or a clone
+//! never has it.
 //!
-//! What this lets through (a snapshot that was restored in place; a copy that is reached by the very
-//! name of the original) the bundled log refuses, for the seqs then stand for other messages.
+//! Two cases pass this check: a snapshot that was restored in place, and a copy at the original's
+//! address. The bundled log rejects both, because their seqs then belong to different messages.
 //!
 //! Release 3d6b46d had no history: it published as `pg-<system>-<timeline>-<database>`. An upgraded
 //! store keeps that name until it is promoted or adopted, so that the bundled log still recognizes
-//! the batches that were unsettled at the upgrade. A name with another system or database marks
-//! a copy.
+//! the batches that were unsettled at the upgrade. A name with another system or database marks a
+//! copy.
 
 use chrono::{DateTime, SecondsFormat, Utc};
 use outbox_core::{Lease, StoreError};
@@ -38,17 +39,18 @@ use crate::wal::{UNKNOWN_TIMELINE, Wal};
 
 const CONTEXT: &str = "read the store's identity";
 
-/// Ways to the store that are remembered; of more, the oldest is forgotten. Relays that reach it through
-/// their own machine (a proxy beside each) have a new one with each machine. `beat.sql` has the same limit.
+/// How many of the store's addresses are recorded. The oldest is dropped first. Relays that connect
+/// through a local proxy add an address for each machine. `beat.sql` has the same limit.
 const PLACES_MAX: usize = 32;
 
-/// Relays that find a restarted store at the same time write one after the other.
+/// How often the write is retried. Relays that find a restarted store at the same time compete for
+/// it.
 const ATTEMPTS_MAX: usize = 100;
 
 /// Where a store runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Home {
-    /// Made by `initdb`; a base backup keeps it, a dump does not.
+    /// The system identifier from `initdb`. A base backup keeps it, and a dump does not.
     pub(crate) system: i64,
     /// Oid of the database: `CREATE DATABASE … TEMPLATE` changes it.
     pub(crate) database: i64,
@@ -56,25 +58,25 @@ pub(crate) struct Home {
     pub(crate) relation: i64,
     /// Grows with each promotion.
     pub(crate) timeline: i32,
-    /// When the server was started, to the microsecond: another one for each copy.
+    /// The server's start time in microseconds, which differs for each copy.
     pub(crate) started_at: DateTime<Utc>,
 }
 
-/// What the store knows of itself.
+/// The row of the table `identity`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Known {
-    /// What brokers know its messages by.
+    /// The id by which brokers identify the store's messages.
     pub(crate) history: Uuid,
-    /// Where it was last at home.
+    /// Where the store last ran.
     pub(crate) home: Home,
-    /// How relays reached it, the latest last.
+    /// The addresses at which relays have reached it, the latest last.
     pub(crate) places: Vec<String>,
     /// The history began before the promotion of this running server. Stored as a negative
     /// timeline, which earlier releases take for a promotion.
     inherited: bool,
 }
 
-/// The store as found from here.
+/// The stored identity, and the location at which this connection found it.
 #[derive(Clone, Debug)]
 pub(crate) struct Identity {
     /// `None` before the first relay has opened it.
@@ -85,7 +87,7 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    /// Asks the server.
+    /// Reads the stored identity and the server's location.
     pub(crate) async fn read(
         connection: &mut PgConnection,
         statements: &Statements,
@@ -129,8 +131,8 @@ impl Identity {
         })
     }
 
-    /// What the store is to know from now on, when a relay opens it by way of `place`; or why it must
-    /// not.
+    /// Returns the identity to store when a relay opens the store at `address`, or the reason why
+    /// it must not.
     pub(crate) fn find(&self, place: &str) -> Result<Known, String> {
         match &self.known {
             Some(known) => known.find(&self.here, place),
@@ -157,7 +159,7 @@ impl Identity {
         Ok(known)
     }
 
-    /// Opens the store for `destination` by way of `place`, and answers the name of its history.
+    /// Opens the store for `destination` at `address`, and returns the name of its history.
     ///
     /// # Errors
     /// [`StoreError::Foreign`] for a copy.
@@ -256,7 +258,7 @@ pub(crate) async fn diverged(
 type Query = sqlx::query::Query<'static, sqlx::Postgres, sqlx::postgres::PgArguments>;
 
 impl Known {
-    /// A new history, that begins here.
+    /// Starts a new history at this location.
     pub(crate) fn new(here: &Home, place: &str) -> Self {
         Self {
             history: Uuid::now_v7(),
@@ -274,7 +276,7 @@ impl Known {
         }
     }
 
-    /// The arguments $1 to $7 of what writes the row.
+    /// Binds the arguments $1 to $7 of a statement that writes the row.
     pub(crate) fn bind(&self, query: Query) -> Query {
         let sign = if self.inherited { -1 } else { 1 };
         query
@@ -287,7 +289,8 @@ impl Known {
             .bind(self.places.clone())
     }
 
-    /// Holds what is known against what is found: see the table above.
+    /// Compares the stored identity with the current location, by the table in the module's
+    /// documentation.
     fn find(&self, here: &Home, place: &str) -> Result<Self, String> {
         self.home.is_same_store(here)?;
         let reached_before = self.places.iter().any(|known| known == place);

@@ -28,8 +28,8 @@ use crate::pooler::Stateless;
 /// Rows that one statement of [`PostgresInbox::prune`] removes: it must not hold locks for long.
 pub(crate) const PRUNE_ROWS: i64 = 10_000;
 
-/// Returns the accepted ids in one row. The conflict of an id that is listed twice is with the row just
-/// inserted.
+/// Returns the accepted ids in one row. The conflict of an id that is listed twice is with the row
+/// just inserted.
 const ACCEPT_MANY: &str = "with accepted as (
          insert into {schema}.inbox (consumer, message_id) select $1, unnest($2::uuid[])
          on conflict on constraint inbox_pkey do nothing
@@ -38,13 +38,13 @@ const ACCEPT_MANY: &str = "with accepted as (
 
 pub(crate) const BEGIN: &str = "begin isolation level read committed";
 
-/// What is said before each COMMIT.
+/// The statement that precedes each COMMIT.
 ///
-/// COMMIT of a transaction in which a statement failed is a ROLLBACK that reports success: a handler that swallowed
-/// the error would lose the record. Any other statement says so.
+/// After a failed statement, COMMIT rolls back and reports success, so a handler that swallowed the
+/// error would lose the record. Any other statement reports the aborted transaction.
 ///
-/// And where the server does not wait for its disk, this transaction does: the broker is told next that the record is
-/// done, and never sends it again to a consumer whose database has lost it in a crash.
+/// It also makes the commit synchronous on a server whose commits are not. The consumer
+/// acknowledges the record next, so the broker would never redeliver it if a crash lost the commit.
 macro_rules! check {
     () => {
         "select pg_catalog.set_config('synchronous_commit', 'local', true) \
@@ -53,14 +53,14 @@ macro_rules! check {
 }
 const CHECK: &str = check!();
 
-/// [`CHECK`], COMMIT and [`BEGIN`] in one round trip; what follows one that fails is not done.
+/// [`CHECK`], COMMIT and [`BEGIN`] in one round trip. The server stops at the first that fails.
 const COMMIT_AND_BEGIN: &str = concat!(check!(), "; commit; begin isolation level read committed");
 
 const ACCEPT: &str = "insert into {schema}.inbox (consumer, message_id) values ($1, $2)
      on conflict on constraint inbox_pkey do nothing";
 
-/// A record that is delivered and given up again replaces its row, under a new number: whoever forgets the old one by its
-/// number has not seen this.
+/// A record that is dead-lettered again replaces its row and gets a new id. A delete by the old id
+/// then cannot remove a failure that the operator has not seen.
 const DEAD_LETTER: &str = r#"insert into {schema}.inbox_dead (consumer, message_id, topic,
             "partition", "offset", key, payload, content_type, headers, attempts, error)
      values ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11)
@@ -92,7 +92,7 @@ const PRUNE: &str = "with recursive consumers (name) as (
 pub struct PostgresInbox {
     pool: PgPool,
     sql: Arc<Statements>,
-    /// Connections may not keep the statements prepared.
+    /// Whether connections must not keep the statements prepared.
     stateless: Arc<Stateless>,
     /// The store whose connections serve everything but a consumer's transactions.
     store: Option<Pool>,
@@ -143,7 +143,8 @@ impl PostgresInbox {
     /// Never keeps a prepared statement on a connection, at one more round trip for each statement.
     /// This is only an override: a pooler is detected without it.
     ///
-    /// Behind a pooler, a handler's own statements must do the same: `sqlx::query(…).persistent(false)`.
+    /// Behind a pooler, a handler's own statements must do the same:
+    /// `sqlx::query(…).persistent(false)`.
     #[must_use]
     pub fn pooled(mut self) -> Self {
         self.stateless = Arc::default();
@@ -217,18 +218,18 @@ impl PostgresInbox {
         self.query(&self.sql.claim)
     }
 
-    /// Forgets ids that were accepted longer ago than `age`, in small steps, and the dead letters of these messages, which
-    /// were applied since; answers how many ids.
+    /// Deletes, in small batches, the ids that were accepted more than `age` ago, and the dead
+    /// letters of those messages, which have since been applied. Returns the number of ids.
     ///
-    /// A message that is delivered again after that is applied again, so `age` must be longer
-    /// than whatever can deliver again: the broker's retention, and resends by operators.
+    /// A message that is redelivered after that is applied again. So `age` must exceed the broker's
+    /// retention, and the age of any message that an operator may resend.
     ///
     /// # Errors
-    /// What the database says; what was removed before stays removed.
+    /// If the database returns an error. Earlier batches stay deleted.
     pub async fn prune(&self, age: Duration) -> Result<u64, InboxError> {
         let mut pruned = 0;
         loop {
-            // In a transaction, for a pooler may give each round trip another connection.
+            // In a transaction, because a pooler may give each round trip another connection.
             let mut tx = self.begin_own(BEGIN).await?;
             let step = self
                 .query(&self.sql.prune)
@@ -304,7 +305,7 @@ impl Inbox for PostgresInbox {
             return Ok(vec![true; ids.len()]);
         }
         let mut accepted: HashSet<Uuid> = accepted.into_iter().collect();
-        // Taken out at its first place, an id that stands there twice is not found again.
+        // An id is removed at its first occurrence, so a second occurrence counts as a duplicate.
         Ok(ids.iter().map(|id| accepted.remove(id)).collect())
     }
 
@@ -421,8 +422,8 @@ pub(crate) fn code(error: &sqlx::Error) -> Option<String> {
         .map(|code| code.into_owned())
 }
 
-/// Whether the database, rather than what was asked of it, is the trouble: not reached, starting
-/// or stopping, out of connections, memory or disk, or a standby since a switch-over.
+/// Returns whether the database is at fault rather than the statement: it is unreachable, starting,
+/// stopping, out of connections, memory or disk, or a standby after a switchover.
 pub(crate) fn away(error: &sqlx::Error) -> bool {
     use sqlx::Error;
     match error {

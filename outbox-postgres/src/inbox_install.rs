@@ -14,7 +14,8 @@ use crate::inbox_admin::NoSchema;
 use crate::inbox_pool::OwnTx;
 use crate::lock_wait::{LockWait, is_lock_timeout};
 
-/// How often [`PostgresInbox::migrate`] starts again because others make the same tables.
+/// How often [`PostgresInbox::migrate`] starts again because other processes create the same
+/// tables.
 const RACES_MAX: u32 = 50;
 
 /// How long [`PostgresInbox::migrate`] retries its locks.
@@ -60,8 +61,8 @@ impl PostgresInbox {
         }
     }
 
-    /// Like [`PostgresInbox::migrate`], and grants the outbox's roles their privileges on the inbox.
-    /// Relays and consumers in every language can then use it. Returns the inbox's version.
+    /// Like [`PostgresInbox::migrate`], and grants the outbox's roles their privileges on the
+    /// inbox. Relays and consumers in every language can then use it. Returns the inbox's version.
     ///
     /// # Errors
     /// If the schema has an outbox or a newer inbox, or any step fails.
@@ -105,7 +106,8 @@ impl PostgresInbox {
             let tx = self.begin_own(BEGIN).await?;
             match self.make_tables(tx, &mut wait).await {
                 Ok(false) => {}
-                // Two CREATE … IF NOT EXISTS at a time can collide in the catalogue: then the other one is there.
+                // Concurrent CREATE … IF NOT EXISTS can collide in the catalog. The next attempt
+                // finds the object.
                 Err(error) if races < RACES_MAX && is_race(&error) => races += 1,
                 Err(error) => return Err(failed(error)),
                 Ok(true) => return Ok(()),
@@ -153,7 +155,8 @@ impl PostgresInbox {
     /// Makes one attempt. Returns false if the tables were locked and another attempt is due.
     async fn make_tables(&self, mut tx: OwnTx, wait: &mut LockWait) -> sqlx::Result<bool> {
         let there = in_schema(HAS_TABLES, self.schema());
-        // Without this look a role that may use the tables would need the right to create them.
+        // Without this check, a role that only uses the tables would need the privilege to create
+        // them.
         let mut row = tx.fetch_one(AssertSqlSafe(there.clone())).await?;
         if !row.try_get::<bool, _>(1)? {
             let timeout = LOCK_WAIT_MAX.as_millis();

@@ -1,6 +1,7 @@
-//! Heart beats and leases.
+//! Heartbeats and leases.
 //!
-//! The store's clock is never compared: observers watch whether a beat changes, on their own clocks.
+//! The store's clock is never compared. Each relay measures on its own clock how long a heartbeat
+//! has been unchanged.
 
 use outbox_core::store_rules::StoredReport;
 use outbox_core::{Beat, Board, Lease, LeaseRow, StoreError, limits};
@@ -10,7 +11,7 @@ use crate::charset::storable_json;
 use crate::error::OrStoreError;
 use crate::sql::{BEAT, CLAIM, LEASES, LEAVE, RELAYS, RELEASE, REPORT, Statements};
 
-/// Beats for `instance` and reads everybody's beats and leases.
+/// Writes the heartbeat of `instance`, and reads all heartbeats and leases.
 pub(crate) async fn beat(
     connection: &mut PgConnection,
     statements: &Statements,
@@ -54,7 +55,7 @@ pub(crate) async fn beat(
     })
 }
 
-/// Leaves what `instance` says of itself.
+/// Stores the status report of `instance`.
 pub(crate) async fn report(
     connection: &mut PgConnection,
     statements: &Statements,
@@ -67,7 +68,7 @@ pub(crate) async fn report(
     Ok(())
 }
 
-/// Takes a lease that is still as it was seen.
+/// Claims a lease, unless it has changed since it was read.
 pub(crate) async fn claim(
     connection: &mut PgConnection,
     statements: &Statements,
@@ -92,7 +93,7 @@ pub(crate) async fn claim(
     }))
 }
 
-/// Gives a lease back, unless it was lost.
+/// Releases a lease, unless it was lost.
 pub(crate) async fn release(
     connection: &mut PgConnection,
     statements: &Statements,
@@ -109,7 +110,7 @@ pub(crate) async fn release(
     Ok(())
 }
 
-/// Takes a relay off the board.
+/// Deletes a relay's heartbeat row.
 pub(crate) async fn leave(
     connection: &mut PgConnection,
     statements: &Statements,

@@ -4,14 +4,15 @@
 //!
 //! - [`Outbox`]: the service's side, inside its own `sqlx` transaction.
 //! - [`PostgresStore`]: connections, the check, leases (`lease`); implements
-//!   [`Store`](outbox_core::Store) and [`Admin`](outbox_core::Admin) (`admin`, `doctor`, `maintain`).
+//!   [`Store`](outbox_core::Store) and [`Admin`](outbox_core::Admin) (`admin`, `doctor`,
+//!   `maintain`).
 //! - `pool`: the bounded connections, which follow the primary; `pooler`: detects PgBouncer.
 //! - [`PostgresVisitor`]: checks an idle store for work, without a pool.
 //! - `identity`: which store this is, so that a copy does not publish.
-//! - `session`: one leader's conversation. `reading` decides what is new and in which order it goes out, by
-//!   `snapshot`s and `gaps`, and `unsettled` what the store may hold of that; `page` reads it through
-//!   `page_log` (its statements in `page_statement`, its rows in `page_header` and `page_rows`); then
-//!   `settle`, `session_waiting`, `routes`, `unrouted`.
+//! - `session`: one leader's conversation. `reading` decides what is new and in which order it goes
+//!   out, by `snapshot`s and `gaps`, and `unsettled` what the store may hold of that; `page` reads
+//!   it through `page_log` (its statements in `page_statement`, its rows in `page_header` and
+//!   `page_rows`); then `settle`, `session_waiting`, `routes`, `unrouted`.
 //! - `sharing`, `page_shared`: sessions use each other's rows instead of reading them again.
 //! - `recovery`: messages that were committed below a cursor. `charset`: foreign text.
 //! - `standbys`, `standby_wait`: a page waits for standbys; `wal`: which WAL functions work.

@@ -1,9 +1,9 @@
-//! House-keeping: partitions ahead, retention, rotation of progress.
+//! Maintenance: creates partitions in advance, applies retention, and rotates the progress tables.
 //!
-//! The steps themselves are functions of the schema (`migrations/postgres/0004_maintenance.sql`, `0010_retention.sql` and
-//! `0018_upkeep.sql`), for the relay's role may run them and nothing behind them. Each call here is one step in one
-//! transaction; a step that does not get its lock within 50 ms is put off to the next round.
-//! `docs/operations/retention.md` tells the whole story.
+//! The steps are SQL functions (`migrations/postgres/0004_maintenance.sql`, `0010_retention.sql`
+//! and `0018_upkeep.sql`), because the relay's role may execute those but not the statements in
+//! them. Each step is one transaction. A step that does not get its lock within 50 ms is deferred
+//! to the next round. `docs/operations/retention.md` has the details.
 
 use std::time::Duration;
 
@@ -34,11 +34,12 @@ const READ_COMMITTED: &str = "set transaction isolation level read committed; \
 /// catches up.
 const ATTACHED_MAX: u32 = 16;
 
-/// Most partitions emptied in a round. Each takes a millisecond, but for copying what must
-/// outlive it.
+/// Most partitions emptied in a round. Each takes a millisecond, plus the time to copy the messages
+/// that must outlive it.
 const EMPTIED_MAX: u32 = 16;
 
-/// Expired dedup keys are deleted in transactions of this many rows. A caller that reuses one waits.
+/// Expired dedup keys are deleted in transactions of this many rows. A caller that reuses one
+/// waits.
 const PRUNED_ROWS: i32 = 5_000;
 
 /// Most such transactions in a round.
@@ -77,7 +78,7 @@ pub(crate) struct SizeLimit {
     fitted: Maintenance,
 }
 
-/// One round.
+/// Runs one maintenance round.
 pub(crate) async fn maintain(
     store: &PostgresStore,
     policy: &Maintenance,
@@ -93,7 +94,7 @@ pub(crate) async fn maintain(
     };
     let is_sound = matches!(recovered, Ok(true));
     let removes = policy.removes && is_sound;
-    // What was written beside a message is not forgotten before the message.
+    // The records about a message are not deleted before the message.
     let forgotten = match removes {
         true => retention,
         false => RETENTION_MAX.as_secs_f64(),
@@ -105,7 +106,8 @@ pub(crate) async fn maintain(
     {
         done.partitions_attached += 1;
     }
-    // Before one is emptied, so that a partition which has just taken its last message may go at once.
+    // This precedes emptying, so that a partition that has just received its last message can be
+    // emptied in this round.
     let advance = desk.query(MAINTAIN_ADVANCE).bind(retention);
     let partition_bytes = limit.as_ref().and_then(|limit| limit.partition_bytes);
     run(desk, advance.bind(partition_bytes), &mut done).await?;
@@ -149,8 +151,9 @@ async fn recover(desk: &Desk<'_>, done: &mut Maintained) -> Result<bool, StoreEr
     }
 }
 
-/// Attaches one partition. All in one message, which the server carries out whatever becomes of us: where messages fell
-/// into the default partition, writers wait while it is read, and must not do so in each round for nothing.
+/// Attaches one partition, in one protocol message that the server completes even if this process
+/// stops waiting. If the default partition has rows, writers wait while it is scanned, and a
+/// cancelled attempt would repeat that wait in every round.
 async fn attach(desk: &Desk<'_>, done: &mut Maintained) -> Result<Option<PgRow>, StoreError> {
     let attach = desk.statements.get(MAINTAIN_ATTACH);
     let attach = format!("{READ_COMMITTED}; {}", attach.as_str());
@@ -158,7 +161,7 @@ async fn attach(desk: &Desk<'_>, done: &mut Maintained) -> Result<Option<PgRow>,
     Ok(rows.and_then(|mut rows| rows.pop()))
 }
 
-/// Empties partitions whose retention is over; answers whether none is left.
+/// Empties partitions whose retention has expired. Returns whether none is left.
 async fn empty(
     desk: &Desk<'_>,
     shortened: f64,
@@ -176,7 +179,7 @@ async fn empty(
             false => tx.rollback().await.or_store(CONTEXT)?,
         }
         if !named(&row)? {
-            // No number at all: somebody else keeps house.
+            // A null count means that another process is running maintenance.
             return Ok(number(&row, 1)?.is_some());
         }
         done.partitions_emptied += 1;
@@ -221,8 +224,8 @@ async fn prune_dedup(desk: &Desk<'_>, done: &mut Maintained) -> Result<bool, Sto
     Ok(false)
 }
 
-/// The store keeps messages for at least what an operator has said. A relay whose login is one says it here; any other
-/// can ask for longer, and not for less.
+/// Stores the retention if this login is an operator. The store keeps messages at least that long,
+/// so any other relay can extend the retention but not shorten it.
 async fn decide(desk: &Desk<'_>, retention: f64, done: &mut Maintained) -> Result<(), StoreError> {
     let row = step(desk, MAINTAIN_DECIDES, Some(retention), done).await?;
     let decides = row.map(|row| row.try_get(0)).transpose();
@@ -232,7 +235,7 @@ async fn decide(desk: &Desk<'_>, retention: f64, done: &mut Maintained) -> Resul
     Ok(())
 }
 
-/// Runs one step in its own transaction; `None` when it was put off.
+/// Runs one step in its own transaction. Returns `None` if it was deferred.
 async fn step(
     desk: &Desk<'_>,
     statement: Statement,
@@ -259,7 +262,7 @@ async fn run(
     Ok(row)
 }
 
-/// What a step answered; `None` when it was put off.
+/// Returns a step's result, or `None` if it was deferred.
 fn unless_put_off<T>(
     answer: sqlx::Result<T>,
     done: &mut Maintained,
@@ -273,14 +276,14 @@ fn unless_put_off<T>(
     }
 }
 
-/// Somebody holds the lock (55P03, 40P01), or wrote into the default partition while the next one was
-/// about to be attached (23514).
+/// Returns whether another transaction holds the lock (55P03, 40P01), or wrote to the default
+/// partition just before the next one was attached (23514).
 fn is_put_off(error: &sqlx::Error) -> bool {
     let code = error.as_database_error().and_then(|error| error.code());
     matches!(code.as_deref(), Some("55P03" | "40P01" | "23514"))
 }
 
-/// Whether the step names a partition, that is: did something.
+/// Returns whether the step returned a partition's name, which means that it did work.
 fn named(row: &PgRow) -> Result<bool, StoreError> {
     let name: Option<String> = row.try_get(0).or_store(CONTEXT)?;
     Ok(name.is_some())

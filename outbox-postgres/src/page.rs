@@ -1,4 +1,8 @@
-//! One page: reads the log for `reading`, and turns what it hands out into messages.
+//! Reads one page: runs the statements that `paging` asks for, and turns the rows into messages.
+//!
+//! - `source`: takes the rows from `cached` or from the session's own statements.
+//! - `short`: reads the end of the table in one round trip. `statement` builds the longer reads.
+//! - `header`, `rows`: decode the results.
 //!
 //! A page borrows a connection only when it needs a statement.
 
@@ -37,7 +41,8 @@ pub(crate) async fn read(
     let last_taken = session.sequence.last;
     let bound = last_taken.min(session.routes.same_until(from));
     let now = session.now();
-    // Behind what was counted already, late messages are this session's to count as well.
+    // Once past the seqs that were already counted, this session also counts late unrouted
+    // messages.
     let counted = match from <= session.counted {
         true => session.counted,
         false => 0,
@@ -73,7 +78,7 @@ pub(crate) async fn read(
     Ok(page)
 }
 
-/// Waits until what was read is durable, and counts what nobody wants.
+/// Waits until the rows are durable, and counts the unrouted messages.
 async fn hand_out(
     session: &mut PostgresSession,
     part: Part,
@@ -110,8 +115,8 @@ async fn hand_out(
     })
 }
 
-/// Visible is not yet durable when writers commit asynchronously: what a crash takes back must not
-/// have been published.
+/// Waits until `lsn` is flushed. An asynchronous commit is visible before it is durable, and a
+/// message that a crash can roll back must not be published.
 pub(crate) async fn wait_until_flushed(
     session: &mut PostgresSession,
     lsn: i64,
@@ -137,7 +142,7 @@ async fn flush(session: &mut PostgresSession, lsn: i64) -> Result<(), StoreError
             return Ok(());
         }
     }
-    // Its own commit record lies behind `lsn`, and its commit returns when that is flushed.
+    // Its own commit record comes after `lsn`, and its commit returns when that is flushed.
     session
         .store
         .query(FORCE_FLUSH)
@@ -147,8 +152,8 @@ async fn flush(session: &mut PostgresSession, lsn: i64) -> Result<(), StoreError
     Ok(())
 }
 
-/// Who could still commit a gap's seq. Read after the page, so that a transaction which is missing here
-/// has ended, and the next page shows what it committed.
+/// Returns the transactions that could still commit a gap's seq. This is read after the page, so a
+/// transaction that is missing here has ended, and the next page shows what it committed.
 async fn holders(session: &mut PostgresSession) -> Result<Arc<[u32]>, StoreError> {
     let mut boarding = session.member.boarding(Subject::Locks);
     loop {

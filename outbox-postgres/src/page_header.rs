@@ -17,12 +17,12 @@ pub(crate) struct Header {
     pub(crate) taken: Seq,
     sequence_file: i64,
     pub(crate) snapshot: Snapshot,
-    /// Taken after the snapshot: every commit it shows lies before.
+    /// Read after the snapshot, so it follows every commit that the snapshot shows.
     pub(crate) insert_lsn: i64,
     pub(crate) flush_lsn: i64,
     row_security: bool,
     session_holds: bool,
-    /// Where each part of the statement was cut, the stretch last.
+    /// Where the limit ended each part of the statement. The range of new seqs is last.
     cuts: Vec<Option<Seq>>,
 }
 

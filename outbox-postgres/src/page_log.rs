@@ -97,7 +97,7 @@ impl Log for SessionLog<'_> {
         self.has_own_rows = true;
         let session = &*self.session;
         let holds = session_holds(session);
-        // The topics that are ours must be the same in all of it.
+        // The destination's topics must be the same throughout the range.
         let hi = ask.hi.min(session.routes.same_until(ask.lo));
         let request = LateRequest {
             scope: scope(session, &holds),
@@ -115,17 +115,17 @@ impl Log for SessionLog<'_> {
     }
 }
 
-/// What the statement answered.
+/// The statement's result.
 struct Rows {
     looked_up: Vec<LateRow>,
     messages: Vec<Pending>,
     missing: Vec<(Seq, Seq)>,
     last: Seq,
-    /// Rows came out of order: the books of gaps would be wrong.
+    /// The rows were out of order, so gaps derived from them would be wrong.
     disordered: bool,
     /// Messages that no route covers were counted up to here.
     counted: Seq,
-    /// Topics of the stretch that are not ours, behind that.
+    /// The range's messages after `counted` that are not routed to this destination, by topic.
     foreign: Foreign,
 }
 
@@ -146,7 +146,7 @@ impl Rows {
     fn take(&mut self, row: LogRow, routes: &Routes) {
         match row.kind {
             Kind::LookedUp => {
-                // Which topics were ours at an earlier seq is decided row by row.
+                // The routes may have differed at an earlier seq, so each row is checked.
                 let mut row = row.into_late();
                 row.message = row.message.filter(|m| routes.ours(m.seq, &m.topic));
                 self.looked_up.push(row);

@@ -1,9 +1,9 @@
-//! Rows of the log as they come out of `COPY … TO STDOUT (FORMAT binary)`, and of queries.
+//! Decodes message rows from `COPY … TO STDOUT (FORMAT binary)` and from queries.
 //!
-//! COPY because it is one round trip without a prepared statement (so it passes through a pooler)
-//! and because a row costs one message and no description. Payloads are slices of the buffer they
-//! arrived in: nothing is copied but keys and what the header needs. A short page is read by a
-//! query instead (`page_short`); its rows are brought into the same form.
+//! COPY takes one round trip without a prepared statement, so it passes through a pooler. Each row
+//! costs one protocol message and no row description. Payloads are slices of the receive buffer:
+//! only keys and the header's data are copied. A short page is read by a query instead (`short`),
+//! whose rows are converted to the same format.
 
 use std::collections::HashSet;
 use std::str::Utf8Error;
@@ -37,7 +37,7 @@ const PREAMBLE_BYTES: usize = SIGNATURE.len() + 8;
 /// Seconds from 1970 to 2000, where PostgreSQL's timestamps start.
 const EPOCH_2000_SECONDS: i64 = 946_684_800;
 
-/// Most topics and content types remembered to be shared between messages.
+/// The most topics and content types that are interned.
 const INTERNED_MAX: usize = 4_096;
 
 /// What the statement marks a row as.
@@ -47,7 +47,7 @@ pub(crate) enum Kind {
     Header,
     /// A message that was looked up by seq.
     LookedUp,
-    /// A message of the stretch.
+    /// A message in the range of new seqs.
     Stretch,
 }
 
@@ -59,19 +59,19 @@ pub(crate) struct LogRow {
     id: Uuid,
     pub(crate) topic: Arc<str>,
     key: Option<Arc<str>>,
-    /// `None` when no route of ours covers the topic.
+    /// `None` if the topic is not routed to this destination.
     payload: Option<Bytes>,
     content_type: Arc<str>,
     headers: Option<Arc<Headers>>,
     created_at: DateTime<Utc>,
     deliver_after: Option<DateTime<Utc>>,
     expires_at: Option<DateTime<Utc>>,
-    /// What no message can have.
+    /// Why the row is not a valid message, if it is not.
     flaw: Option<&'static str>,
 }
 
 impl LogRow {
-    /// Reads one row, or answers `None` at the trailer.
+    /// Reads one row, or returns `None` at the trailer.
     fn read(reader: &mut Reader, interner: &mut Interner) -> Result<Option<Self>, Broken> {
         match reader.take(2)?.get_i16() {
             -1 => return Ok(None),
@@ -147,7 +147,8 @@ impl LogRow {
         }
     }
 
-    /// The message, or `None` when the payload was left out because it is not ours.
+    /// The message, or `None` when the payload was left out because it is not routed to this
+    /// destination.
     pub(crate) fn into_pending(self, late: bool) -> Option<Pending> {
         Some(Pending {
             seq: self.seq,
@@ -168,13 +169,13 @@ impl LogRow {
     }
 }
 
-/// What of a row cannot be read, the first of it. The rest of the page must not wait for that, so the row goes
-/// on with what can be shown.
+/// The first part of a row that could not be decoded. Such a row must not block the page, so it is
+/// passed on with its readable parts.
 #[derive(Default)]
 struct Flaw(Option<&'static str>);
 
 impl Flaw {
-    /// The text that was read of `bytes`, or what resembles it.
+    /// Returns the text that was decoded from `bytes`, or else a lossy conversion.
     fn text(
         &mut self,
         bytes: &[u8],
@@ -199,7 +200,7 @@ impl Flaw {
     }
 }
 
-/// Why bytes are no row.
+/// Why a row could not be decoded.
 #[derive(Debug, PartialEq, Eq)]
 enum Broken {
     /// The rest has not arrived yet.
@@ -207,7 +208,7 @@ enum Broken {
     Malformed(&'static str),
 }
 
-/// Walks through the fields of rows without taking references to the buffer but for payloads.
+/// Reads the fields of rows. Only payloads keep a reference to the buffer.
 struct Reader<'a> {
     data: &'a Bytes,
     at: usize,
@@ -244,7 +245,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Microseconds since 2000, or the infinities, which become the ends of what can be written.
+    /// Reads microseconds since 2000. The infinities become the earliest and the latest supported
+    /// time.
     fn timestamp(&mut self) -> Result<Option<DateTime<Utc>>, Broken> {
         let micros = self.number(8, |mut b| b.get_i64())?;
         Ok(micros.map(|micros| {
@@ -359,7 +361,7 @@ impl Cutter {
     }
 }
 
-/// A row as COPY would have written it: the same fields, which the driver had taken apart.
+/// Re-encodes a query's row in the format of COPY.
 fn as_copied(row: &PgRow) -> sqlx::Result<Bytes> {
     let mut data = BytesMut::new();
     data.put_u16(row.len() as u16);
@@ -369,7 +371,7 @@ fn as_copied(row: &PgRow) -> sqlx::Result<Bytes> {
                 data.put_u32(field.len() as u32);
                 data.extend_from_slice(field);
             }
-            // The only error there is: the value is NULL.
+            // The only possible error is that the value is NULL.
             Err(_) => data.put_i32(-1),
         }
     }

@@ -35,7 +35,8 @@ pub(crate) fn window_start(seq: Seq) -> Seq {
     (seq - 1).div_euclid(WINDOW_SEQS) * WINDOW_SEQS + 1
 }
 
-/// Returns the last seq that a statement for `lacking` reads, or `None` if it cannot read all of it.
+/// Returns the last seq that a statement for `lacking` reads, or `None` if it cannot read all of
+/// it.
 fn reach(lacking: &Lacking, rows: usize) -> Option<Seq> {
     let first = window_start(lacking.after + 1);
     let reach = (lacking.after + rows.min(SEQS_MAX) as Seq).min(first + WINDOW_SEQS - 1);

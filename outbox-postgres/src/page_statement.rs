@@ -1,9 +1,9 @@
-//! A long page's statement: gaps and stretch in one snapshot, with the facts about that snapshot.
+//! A long page's statement, which reads gaps, new seqs and the snapshot's header in one snapshot.
 //!
-//! Two statements lost a message and broke order in tests: between them a late message may commit.
-//! Numbers are written into the text, for only constants let the planner leave out partitions.
-//! Topic filters stand in the list of columns (the payload is null where they do not match), never in
-//! WHERE, where another destination's rows would look like gaps.
+//! With two statements, a late message can commit in between, which loses messages and breaks their
+//! order. Numbers are literals, because only constants let the planner prune partitions. Topic
+//! filters are in the select list, where they make the payload null. In WHERE, they would make
+//! another destination's rows look like gaps.
 
 use outbox_core::{KeyRef, PageLimit, Seq, TopicPattern, limits};
 use outbox_migrations::{in_schema, quote_literal};
@@ -13,7 +13,7 @@ use crate::page_rows::COLUMNS;
 use crate::reading::LateAsk;
 use crate::to_come::ToCome;
 
-/// Where a statement reads, and for whom.
+/// The schema, session and server that a statement is built for.
 #[derive(Clone, Copy)]
 pub(crate) struct Scope<'a> {
     pub(crate) schema: &'a str,
@@ -26,11 +26,11 @@ pub(crate) struct Scope<'a> {
 /// What one page reads.
 pub(crate) struct PageRequest<'a> {
     pub(crate) scope: Scope<'a>,
-    /// Everything behind this seq …
+    /// The exclusive start of the range.
     pub(crate) after: Seq,
-    /// … up to and with this one.
+    /// The inclusive end of the range.
     pub(crate) bound: Seq,
-    /// Topics of ours in that stretch.
+    /// The destination's topics in that range.
     pub(crate) patterns: &'a [TopicPattern],
     /// Seqs below it that were missing.
     pub(crate) look_up: &'a [Seq],
@@ -43,8 +43,8 @@ impl PageRequest<'_> {
         self.scope.copy(&self.arms(), self.limit)
     }
 
-    /// Single seqs and the stretch: an arm each, for an OR of them would be a filter over everything
-    /// already sent.
+    /// Returns one arm for the single seqs and one for the range. An OR of both would be planned as
+    /// a filter over every row already sent.
     fn arms(&self) -> Vec<Arm> {
         let singles = || Arm::looked_up(seqs_predicate(self.look_up), self.look_up.len());
         let predicate = format!("m.seq > {} and m.seq <= {}", self.after, self.bound);
@@ -65,11 +65,11 @@ impl PageRequest<'_> {
     }
 }
 
-/// Rows of a stretch to read again: those that became visible between two snapshots.
+/// A request to re-read the rows of a range that became visible between two snapshots.
 pub(crate) struct LateRequest<'a> {
     pub(crate) scope: Scope<'a>,
     pub(crate) ask: &'a LateAsk<'a>,
-    /// Topics of ours in that stretch.
+    /// The destination's topics in that range.
     pub(crate) patterns: &'a [TopicPattern],
 }
 
@@ -78,7 +78,7 @@ impl LateRequest<'_> {
     pub(crate) fn copy(&self) -> String {
         let LateAsk { lo, hi, .. } = self.ask;
         let predicate = match self.ask.since {
-            // Nobody knows what a snapshot of another cluster would show.
+            // A snapshot of another cluster means nothing here, so every row is read.
             None => format!("m.seq >= {lo} and m.seq <= {hi}"),
             Some(since) => format!(
                 "m.seq >= {lo} and m.seq <= {hi} \
@@ -152,10 +152,11 @@ impl Scope<'_> {
         in_schema(&format!("{with}{all}"), self.schema)
     }
 
-    /// The facts, as words: the sequence, snapshot, insert LSN, flush LSN, row security, whether the
-    /// session is still valid, and for each arm the seq it was cut at (`-`: it was not).
-    /// The LSN is taken after the snapshot, so it lies behind every commit the snapshot shows.
-    /// `set_config` adds no word: a function that is unsafe in parallel plans keeps the rows in order.
+    /// Returns the header row, whose words are: the sequence, snapshot, insert LSN, flush LSN, row
+    /// security, whether the session is still valid, and for each arm the seq it was cut at (`-`:
+    /// it was not). The LSN is taken after the snapshot, so it follows every commit the snapshot
+    /// shows. `set_config` adds no word: a function that is unsafe in parallel plans keeps the rows
+    /// in order.
     fn header(&self, cuts: &[String]) -> String {
         let positions = match self.wal_positions {
             true => {
@@ -183,15 +184,14 @@ impl Scope<'_> {
 struct Arm {
     kind: i16,
     predicate: String,
-    /// SQL that says whether a row is ours; `None`: every row is.
+    /// A SQL condition for the rows that are routed to this destination, or `None` for all rows.
     ours: Option<String>,
     /// No more rows than this can match.
     rows_max: i64,
 }
 
 impl Arm {
-    /// Rows of open gaps. Which topics were ours at an earlier seq is decided row by row, by the
-    /// caller.
+    /// The rows of open gaps. The caller checks each against the routes that applied at its seq.
     fn looked_up(predicate: String, seqs: usize) -> Self {
         Self {
             kind: 1,
@@ -209,10 +209,10 @@ impl Arm {
         rows > limit.rows || rows > 1 && most > limit.bytes
     }
 
-    /// The last seq within both limits, and whether that is all of it. The first row with a payload
-    /// always is within, however large: its running sum is its own length. Lengths are read without
-    /// the payloads; the running sum, which costs as much as the rows themselves, runs only when the
-    /// whole does not fit.
+    /// Returns SQL for the last seq within both limits, and for whether all rows fit. The first row
+    /// with a payload always fits, however large, because its running sum equals its own length.
+    /// Lengths are read without the payloads. The running sum costs as much as the rows themselves,
+    /// so it is computed only if they do not all fit.
     fn cut(&self, limit: PageLimit) -> String {
         let length = match &self.ours {
             None => "octet_length(m.payload)".to_owned(),
@@ -260,14 +260,14 @@ pub(crate) fn columns(kind: i16, ours: Option<&str>) -> String {
         .replace("{headers}", &keep("headers"))
 }
 
-/// Rows by their seqs, for the look-up of gaps and of exceptions.
+/// Rows by their seqs, for the look-up of gaps and of delivery records.
 pub(crate) fn seqs_predicate(seqs: &[Seq]) -> String {
     let seqs: Vec<String> = seqs.iter().map(Seq::to_string).collect();
     format!("m.seq = any ('{{{}}}'::int8[])", seqs.join(","))
 }
 
-/// Both places a message can be: the log, and what was kept when its partition went. A message may be
-/// in both for a while.
+/// The tables that can hold a message. `kept` has those that outlive their partition. A message may
+/// be in both for a while.
 const PLACES: [&str; 2] = ["message", "kept"];
 
 /// Rows of these seqs, wherever they are.
@@ -293,8 +293,8 @@ pub(crate) fn heads_of_seqs(schema: &str, seqs: &[Seq]) -> String {
     )
 }
 
-/// Seq and payload length of the first messages of a key in a stretch that were handed out and have no delivery
-/// row.
+/// Seq and payload length of the first messages of a key in a range that were handed out and have
+/// no delivery row.
 pub(crate) fn lengths_of_key(
     schema: &str,
     destination: &str,
@@ -311,14 +311,14 @@ pub(crate) fn lengths_of_key(
         quote_literal(destination),
     );
     let lengths = "select m.seq, octet_length(m.payload) as bytes";
-    // An open gap keeps its partition: whatever is in the other place was handed out.
+    // A partition with an open gap is not emptied, so every row in `kept` was handed out.
     let all = format!(
         "{lengths} from {{schema}}.message m where {predicate}{} \
          union all {lengths} from {{schema}}.kept m where {predicate}",
         to_come.left_out()
     );
     let text = format!("select distinct seq, bytes from ({all}) found order by seq limit {rows}");
-    // The key goes in last: it is anybody's text, and may hold what looks like a placeholder.
+    // The key is inserted last, because it is user input and may resemble a placeholder.
     in_schema(&text, schema).replace("{key}", &quote_literal(&key.key))
 }
 
@@ -328,7 +328,8 @@ fn everywhere(select: &str, predicate: &str) -> String {
         .join(" union all ")
 }
 
-/// SQL that says whether the topic is ours: `None` when every topic is, `false` when none is.
+/// Returns a SQL condition that the topic matches `patterns`: `None` if every topic does, and
+/// `false` if none does.
 pub(crate) fn ours(patterns: &[TopicPattern]) -> Option<String> {
     if patterns.iter().any(TopicPattern::is_all) {
         return None;

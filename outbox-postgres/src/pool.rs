@@ -1,8 +1,8 @@
 //! The store's connections: a bounded pool that follows the primary.
 //!
 //! Every call borrows a connection ([`Loan`]). A connection keeps its slot until its backend has
-//! responded or was terminated, so the limit also holds at the server. `watch` tells a slow call
-//! from a dead connection, and `check` asks a new connection where the URL leads now.
+//! responded or was terminated, so the limit also holds at the server. `watch` distinguishes a slow
+//! call from a dead connection, and `check` asks a new connection where the URL leads now.
 //!
 //! sqlx's pool does not fit: it pings on every release, which doubles the cost of an idle poll,
 //! opens connections without the [`Connector`], and frees a slot while the backend still runs.

@@ -1,5 +1,6 @@
-//! Prepared messages. What enqueues them, or gives them up, is a function of the schema
-//! (`migrations/postgres/0016_prepared.sql`): the relay's role may not write to the log.
+//! Prepared messages. SQL functions enqueue or discard them
+//! (`migrations/postgres/0016_prepared.sql`), because the relay's role may not write to the message
+//! table.
 
 use std::time::Duration;
 
@@ -21,8 +22,8 @@ use crate::role::{RELAY, Takes};
 use crate::sql::{PREPARE, PREPARED_CLAIM, PREPARED_DECIDE, PREPARED_PUT_OFF, PREPARED_UNDECIDED};
 use crate::store::BEGIN;
 
-/// How long a call waits for a lock: other clients need its connection, and whoever holds a key of a strict topic may do so
-/// for hours.
+/// How long a call waits for a lock. Other clients need its connection, and a transaction may hold
+/// a key of a strict topic for hours.
 const LOCK_WAIT: &str = "3s";
 
 #[async_trait]
@@ -109,8 +110,8 @@ impl PreparedStore for PostgresStore {
     }
 }
 
-/// Runs one statement in a transaction of its own, which is durable when this answers. It waits for no lock longer than
-/// [`LOCK_WAIT`].
+/// Runs one statement in a transaction of its own, which is durable when this returns. It waits for
+/// no lock longer than [`LOCK_WAIT`].
 async fn in_transaction(
     store: &PostgresStore,
     query: Query<'_, Postgres, PgArguments>,
@@ -136,7 +137,7 @@ async fn uploading(
     tx.finish(rows.takes(RELAY, store.pool())).await
 }
 
-/// What the server says, with the cure where a lock was not to be had.
+/// Converts the server's error, and adds a hint to a lock timeout.
 fn failed(context: &str, error: sqlx::Error) -> StoreError {
     let code = error.as_database_error().and_then(|error| error.code());
     if code.as_deref() != Some("55P03") {
@@ -153,7 +154,7 @@ fn failed(context: &str, error: sqlx::Error) -> StoreError {
     }
 }
 
-/// The one value of the one row that a function answers.
+/// Returns a function's single result.
 fn only(rows: &[PgRow], context: &str) -> Result<Option<String>, StoreError> {
     match rows {
         [row] => row.try_get(0).or_store(context),

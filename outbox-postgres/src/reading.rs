@@ -1,18 +1,19 @@
-//! How the log is read: which rows are new, and in which order they may be handed out.
+//! Decides which rows of the message table are new, and in which order they are handed out.
 //!
-//! What a reader knows is one sentence: *everything at or below `position` that `snapshot` shows was handed
-//! out*. A page takes a newer snapshot and makes the sentence true for it, in this order:
+//! The reader keeps one invariant: *every row at or below `position` that `snapshot` shows was
+//! handed out*. A page takes a newer snapshot, and restores the invariant in this order:
 //!
-//! 1. rows at or below the position that the newer snapshot shows and the older one did not: the *late*
-//!    ones, of transactions that ended in between. All of them, however many pages that takes;
-//! 2. rows behind the position, which moves only now.
+//! 1. The *late* rows: those at or below the position that only the newer snapshot shows, because
+//!    their transactions ended in between. All of them are read, however many pages that takes.
+//! 2. The rows after the position, which advances only now.
 //!
-//! So the position passes only what was looked at, whole, in one snapshot; and whoever saw a message
-//! committed before enqueuing another has them delivered in that order. Rows never change, so what a
-//! snapshot shows can be read in several statements. [`Gaps`] only say where late rows may be.
+//! So the position passes only ranges that were read completely in one snapshot. If a writer saw
+//! one message committed before it enqueued another, they are delivered in that order. Rows never
+//! change, so several statements can read what one snapshot shows. [`Gaps`] only record where late
+//! rows may be.
 //!
-//! This module decides; it reaches the log through [`Log`], so that a simulation can stand in for the
-//! server. `docs/internals/gaps.md` has the proof.
+//! This module reads through [`MessageTable`], so that a simulation can replace the server.
+//! `docs/internals/gaps.md` has the proof.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -25,56 +26,56 @@ use crate::snapshot::Snapshot;
 use crate::to_come::ToCome;
 use crate::unsettled::{Look, Unsettled};
 
-/// Seqs at the end of the log that are missing for so long become a gap like any other. Until then they
-/// are simply read next time: most commit within a millisecond, in order.
+/// Seqs at the end of the table become an ordinary gap once they have been missing for this long.
+/// Until then the next page reads them again, because most commit within a millisecond, in order.
 const TAIL_AGE_MAX: Duration = Duration::from_millis(100);
 
 /// Most seqs that one statement reads again for late rows: a second or so on a cold disk.
 const LATE_SCAN_SEQS: Seq = 1_000_000;
 
-/// Stretches to read again that lie this close are read in one statement: rows between them, of which none
-/// is new, cost less than another one.
+/// Ranges that are this close are re-read in one statement. Scanning the old rows between them
+/// costs less than another statement.
 const NEAR_SEQS: Seq = 5_000;
 
-/// The log, as far as reading needs it.
+/// The reads that [`Reading`] needs.
 pub(crate) trait Log {
-    /// Reads the seqs that are asked for, and the stretch behind the position, in one snapshot.
+    /// Reads the single seqs and the range after the position, in one snapshot.
     async fn stretch(&mut self, ask: &Ask<'_>) -> Result<Found, StoreError>;
 
     /// Reads rows again that only the newer one of two snapshots shows.
     async fn late(&mut self, ask: &LateAsk<'_>) -> Result<LateFound, StoreError>;
 }
 
-/// A stretch to read.
+/// A range of new seqs to read.
 #[derive(Debug)]
 pub(crate) struct Ask<'a> {
-    /// Everything behind this seq …
+    /// The exclusive start of the range.
     pub(crate) after: Seq,
-    /// … up to and with this one.
+    /// The inclusive end of the range.
     pub(crate) bound: Seq,
-    /// And these, which lie below.
+    /// Single seqs below the range, which are read too.
     pub(crate) look_up: &'a [Seq],
     pub(crate) limit: PageLimit,
 }
 
-/// What was there, in one snapshot.
+/// The result of a [`RangeQuery`], from one snapshot.
 #[derive(Debug)]
 pub(crate) struct Found {
     pub(crate) snapshot: Snapshot,
-    /// Lies behind every commit that the snapshot shows.
+    /// A WAL position after every commit that the snapshot shows.
     pub(crate) insert_lsn: i64,
     pub(crate) flush_lsn: i64,
     /// The rows that were looked up; `None` when they were too large for a page, and not read.
     pub(crate) looked_up: Option<Vec<LateRow>>,
-    /// Messages of the stretch that are ours.
+    /// The range's messages that are routed to this destination.
     pub(crate) messages: Vec<Pending>,
-    /// Seqs of the stretch that are not there, below the last one that is.
+    /// The seqs below `last` that have no visible row.
     pub(crate) missing: Vec<(Seq, Seq)>,
-    /// The last seq of the stretch that is there; `after` when none is.
+    /// The range's last visible seq, or `after` if it has none.
     pub(crate) last: Seq,
-    /// The limit ended the stretch at `last`.
+    /// The limit ended the range at `last`.
     pub(crate) cut: bool,
-    /// Topics of the stretch that are not ours.
+    /// The range's other messages, counted by topic.
     pub(crate) foreign: BTreeMap<Arc<str>, Unrouted>,
 }
 
@@ -83,9 +84,9 @@ pub(crate) struct Found {
 pub(crate) struct LateAsk<'a> {
     pub(crate) lo: Seq,
     pub(crate) hi: Seq,
-    /// Rows that this one shows were handed out; `None`: nothing is known.
+    /// The rows that this snapshot shows were handed out. With `None`, every row is read.
     pub(crate) since: Option<&'a Snapshot>,
-    /// Rows that this one does not show are not yet wanted.
+    /// The rows that this snapshot does not show are left for a later page.
     pub(crate) until: &'a Snapshot,
     pub(crate) limit: PageLimit,
 }
@@ -94,7 +95,7 @@ pub(crate) struct LateAsk<'a> {
 #[derive(Debug, Default)]
 pub(crate) struct LateFound {
     pub(crate) rows: Vec<LateRow>,
-    /// The limit ended the reading behind this seq.
+    /// The limit ended the read after this seq.
     pub(crate) cut: Option<Seq>,
 }
 
@@ -103,29 +104,29 @@ pub(crate) struct LateFound {
 pub(crate) struct LateRow {
     pub(crate) seq: Seq,
     pub(crate) topic: Arc<str>,
-    /// `None` when it is not ours.
+    /// `None` if it is not routed to this destination.
     pub(crate) message: Option<Pending>,
 }
 
 /// What one page hands out.
 #[derive(Debug, Default)]
 pub(crate) struct Part {
-    /// In order of seq, and before everything else.
+    /// Sorted by seq. They are delivered before `messages`.
     pub(crate) late: Vec<LateRow>,
     pub(crate) messages: Vec<Pending>,
-    /// The first seq behind the position there was.
+    /// The first seq after the previous position.
     pub(crate) from: Seq,
     /// The position now.
     pub(crate) through: Seq,
-    /// What must be flushed before any of it is handed out, when it is not yet.
+    /// The WAL position that must be flushed before the rows are handed out, unless it already is.
     pub(crate) unflushed: Option<i64>,
-    /// There is more right behind.
+    /// More rows can be read immediately.
     pub(crate) more: bool,
     /// As in [`Found`].
     pub(crate) foreign: BTreeMap<Arc<str>, Unrouted>,
 }
 
-/// A page whose late rows do not fit into one: the rest waits here with what is newer.
+/// A read whose late rows exceed one page. The newer rows wait here until all late ones are out.
 #[derive(Debug)]
 struct Held {
     found: Found,
@@ -134,30 +135,32 @@ struct Held {
     owed: VecDeque<(Seq, Seq)>,
 }
 
-/// Seqs at the end of the log that were taken and are not there.
+/// Allocated seqs at the end of the table that have no visible row.
 #[derive(Clone, Copy, Debug)]
 struct Tail {
     /// The last seq before them.
     after: Seq,
-    /// The last seq taken when they were last looked at.
+    /// The last allocated seq at the last check.
     last_taken: Seq,
     since: Duration,
     looked_at: Duration,
 }
 
-/// What the store holds of a reader.
+/// A reader's persistent state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Stored {
     pub(crate) cursor: Seq,
-    /// Everything at or below the cursor that it shows is settled. `None`: every row in `gaps` is new.
+    /// Everything at or below the cursor that it shows is settled. `None`: every row in `gaps` is
+    /// new.
     pub(crate) snapshot: Option<Snapshot>,
-    /// Of a look at late rows that takes several pages: what is settled, where gaps were joined.
+    /// How far a scan for late rows is settled, if it takes several pages and the stored gaps are
+    /// merged.
     pub(crate) look: Option<Look>,
     /// Where rows may still appear, as ranges with both ends included.
     pub(crate) gaps: Vec<(Seq, Seq)>,
 }
 
-/// How far the log was read.
+/// One session's position in the message table, with its gaps.
 #[derive(Debug, Default)]
 pub(crate) struct Reading {
     position: Seq,
@@ -171,7 +174,7 @@ pub(crate) struct Reading {
 }
 
 impl Reading {
-    /// Goes on from what the store holds, at the time 0.
+    /// Resumes from the stored state, at time 0.
     pub(crate) fn load(stored: Stored) -> Self {
         let gaps = Gaps::load(&stored.gaps, stored.snapshot.is_none());
         let look = stored.look.as_ref();
@@ -196,13 +199,13 @@ impl Reading {
         self.gaps.count_and_held_age(now)
     }
 
-    /// Whether anything at or below the position may still come, or is on its way.
+    /// Returns whether a row at or below the position may still appear, or is late and unsettled.
     pub(crate) fn has_gaps(&self) -> bool {
         !self.gaps.is_empty() || self.unsettled.has_late()
     }
 
-    /// What is still to come of a stretch at or below the position. `None` while late rows fill several pages: it
-    /// is known with the last of those.
+    /// Returns the unread part of a range at or below the position. Returns `None` during a scan
+    /// for late rows that takes several pages, because only its last page determines that.
     pub(crate) fn to_come(&self, (lo, hi): (Seq, Seq)) -> Option<ToCome<'_>> {
         let gaps = self.gaps.bounds().filter(|gap| gap.0 <= hi && gap.1 >= lo);
         self.held.is_none().then(|| ToCome {
@@ -214,7 +217,7 @@ impl Reading {
     /// Whether a page may find something, when `last_taken` is the last seq that was taken.
     pub(crate) fn wants_a_page(&self, last_taken: Seq, now: Duration) -> bool {
         let moved = match &self.tail {
-            // Nothing was taken since the last look: what was taken before may have committed.
+            // No seq was allocated since the last check, but an earlier one may have committed.
             Some(tail) if tail.last_taken == last_taken => tail.wants_a_look(now),
             _ => last_taken > self.position,
         };
@@ -226,8 +229,8 @@ impl Reading {
         self.gaps.youngest(floor, now).seqs
     }
 
-    /// Reads the next page, no further than `bound`. Gaps that begin below `floor` are not looked up with
-    /// every page.
+    /// Reads the next page, no further than `bound`. Gaps that begin below `floor` are not looked
+    /// up with every page.
     pub(crate) async fn page(
         &mut self,
         log: &mut impl Log,
@@ -289,10 +292,10 @@ impl Reading {
         })
     }
 
-    /// Where late rows may be, now that this is what a snapshot shows.
+    /// Returns the ranges in which the snapshot `newer` may show late rows.
     fn owed(&self, newer: &Snapshot, looked_up: &LookUp) -> Vec<(Seq, Seq)> {
         let Some(known) = self.snapshot.as_ref().filter(|known| !known.is_blank()) else {
-            // All that lies in a gap is new. What lies between two would be read as well, and for nothing.
+            // Every row in a gap is new. Merging gaps would needlessly read the rows between them.
             return self.gaps.bounds().collect();
         };
         let ended = newer.first_ended_since(known);
@@ -336,7 +339,7 @@ impl Reading {
                     late.push(row);
                 }
             }
-            // Cut without a new row, the page has as much room as before.
+            // A read that was cut before any new row has used none of the page's room.
             let full = found.cut.is_some() && late.len() > before;
             if full || room.rows == 0 || room.bytes == 0 {
                 break;
@@ -383,7 +386,8 @@ impl Reading {
         if found.last < through {
             gaps.push((found.last + 1, through));
         }
-        // The rollbacks of a backlog would otherwise make each page read the last one's range again.
+        // The rollbacks of a backlog would otherwise make each page read the last one's range
+        // again.
         let early = self.early_fence;
         gaps.retain(|&(_, hi)| !early.closes(hi, found.snapshot.xmin()));
         self.gaps.discover(&gaps, now);
@@ -404,8 +408,8 @@ impl Reading {
         }
     }
 
-    /// Where a stretch ends that was read to its `bound`: at the last seq seen, and once the rest has
-    /// been missing for a while at the bound, with the rest as a gap.
+    /// Returns the new position after a range was read to its `bound`: the last visible seq, or
+    /// `bound` once the remaining seqs have been missing long enough to become a gap.
     fn end_of_stretch(&mut self, last: Seq, bound: Seq, last_taken: Seq, now: Duration) -> Seq {
         if last >= bound {
             self.tail = None;
@@ -433,7 +437,7 @@ impl Reading {
         self.held.is_none() && self.gaps.wants_locks(now)
     }
 
-    /// The transactions that hold the lock on the log now, as the lock table shows them.
+    /// Records the transactions that hold a lock on the message table, according to `pg_locks`.
     pub(crate) fn locks_read(&mut self, holders: impl Iterator<Item = u32>) {
         if let Some(snapshot) = &self.snapshot {
             let oldest = holders.map(|xid| snapshot.whole_xid(xid)).min();
@@ -441,18 +445,19 @@ impl Reading {
         }
     }
 
-    /// Whether the store holds other gaps than there are, or one needs a fence: an empty settlement would
-    /// change that.
+    /// Returns whether even an empty settlement is useful: the stored gaps are outdated, or a gap
+    /// needs a fence.
     pub(crate) fn owes_a_settlement(&self) -> bool {
         self.gaps.have_changed()
     }
 
-    /// What the store is to hold once everything up to `cursor`, and of the late rows these, is settled.
+    /// Returns the state to store once the rows up to `cursor` and the `late` ones are settled.
     pub(crate) fn settle(&mut self, cursor: Seq, late: &[Seq]) -> Stored {
         self.unsettled.settle(cursor, late);
         let gaps = self.unsettled.gaps(self.gaps.bounds(), cursor);
         let snapshot = self.unsettled.snapshot().cloned();
-        // Otherwise all that lies in the gaps comes again: were they joined, also what was settled long ago.
+        // Without a snapshot, every row in a gap is delivered again. Merged gaps would then repeat
+        // rows that were settled long ago.
         let joins = snapshot.as_ref().is_some_and(|s| !s.is_blank());
         Stored {
             cursor,
@@ -465,7 +470,7 @@ impl Reading {
         }
     }
 
-    /// That is committed, by the transaction `xid`.
+    /// Records that transaction `xid` has committed that state.
     pub(crate) fn settled(&mut self, xid: u64) {
         self.gaps.stored(xid);
     }
@@ -485,7 +490,8 @@ impl Reading {
 }
 
 impl Held {
-    /// A look that another session has begun: it ends in the same snapshot before a newer one is taken.
+    /// Resumes another session's scan for late rows. It finishes in the same snapshot before a
+    /// newer one is taken.
     fn rest_of(look: &Look, gaps: &Gaps, position: Seq) -> Self {
         let rest = gaps.bounds().filter(|&(_, hi)| hi > look.through);
         let rest = rest.map(|(lo, hi)| (lo.max(look.through + 1), hi));

@@ -1,16 +1,17 @@
-//! `reading` against a simulated server, in small random steps: does every committed message come out once,
-//! and in order?
+//! Runs `paging` against a simulated server in small random steps, and checks that every committed
+//! message is handed out once and in order.
 //!
-//! - `server` is PostgreSQL as its source has it: xids, snapshots, locks, the sequence.
-//! - `writers` are everybody else in the cluster, a step at a time.
-//! - `log` answers the reader's statements; others run between any two of them.
-//! - `shared` puts the cache of `sharing` before it, in every second run.
-//! - `session` drives the reader: pages, late settlements, crashes, copies.
-//! - `promises` checks what comes out, and looks at the server alone.
-//! - `faults` are rules that reading relies on. Each is loosened once, and must be noticed: a simulation
-//!   that cannot fail proves nothing.
+//! - `server` models PostgreSQL's xids, snapshots, locks and sequence.
+//! - `writers` are the cluster's other transactions, which advance one step at a time.
+//! - `table` runs the reader's statements. Writers run between any two of them.
+//! - `cached` adds the cache of `sharing`, in every second run.
+//! - `session` drives the reader: pages, delayed settlements, crashes and copies.
+//! - `guarantees` checks the output against the server's state alone.
+//! - `faults` each break one rule that reading relies on. Each must be detected, because a
+//!   simulation that cannot fail proves nothing.
 //!
-//! A failure names its seed, and `OUTBOX_TEST_SEED` repeats it. `OUTBOX_SIMULATION_STEPS` runs longer.
+//! A failure names its seed, and `OUTBOX_TEST_SEED` repeats it. `OUTBOX_SIMULATION_STEPS` runs
+//! longer. The simulation uses private items, so `src/lib.rs` includes it in the library's tests.
 
 #[path = "reading_simulation/faults.rs"]
 mod faults;
@@ -47,13 +48,13 @@ const STEPS_EACH: u64 = 20_000;
 /// Steps of all seeds, unless the environment asks for more.
 const STEPS: u64 = 1_000_000;
 
-/// Seeds that a loosened rule has to be noticed in; most are in the first ten.
+/// Each fault must be detected within this many seeds. Most are within the first ten.
 const FAULT_SEEDS: u64 = 200;
 
-/// Of so many messages at most one is a settled one that comes again.
+/// At most one in this many messages may be a duplicate of a settled one.
 const REPEATED_ONE_IN: u64 = 50;
 
-/// What runs did.
+/// The totals of one or more runs.
 #[derive(Debug, Default)]
 struct Sum {
     steps: u64,
@@ -64,7 +65,8 @@ struct Sum {
     shared: u64,
 }
 
-/// Others do as they like, and the reader reads, settles and crashes; at last everybody comes to an end.
+/// Runs random writers while the reader reads, settles and crashes. Finally all transactions end,
+/// and the reader catches up.
 fn run(seed: u64, fault: Option<Fault>) -> Result<Sum, Broken> {
     let mut world = World::new(Random::new(seed), fault);
     let mut session = Session::new(habits(&mut world.random));

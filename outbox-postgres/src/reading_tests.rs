@@ -1,4 +1,4 @@
-//! The bounds of a page, and the statements that it costs. `reading_simulation` checks its rows.
+//! The bounds of a page, and the statements that it costs. The simulation checks its rows.
 
 use super::*;
 

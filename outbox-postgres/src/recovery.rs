@@ -3,7 +3,8 @@
 //!
 //! The schema's function `recover_sequence` finds these messages and gives them new seqs. It runs
 //! when a session opens, in each maintenance round, and in `adopt`. An open session only has to
-//! notice the reset and end ([`SequenceWatch`]). `docs/internals/gaps.md` describes what is found when.
+//! notice the reset and end ([`SequenceWatch`]). `docs/internals/gaps.md` describes what is found
+//! when.
 
 use chrono::{DateTime, Utc};
 use outbox_core::{Pending, Seq, StoreError};
@@ -60,8 +61,9 @@ pub(crate) async fn recover(
     })
 }
 
-/// Runs [`recover`] for a session whose opening was requested at `asked`, unless another session has
-/// begun and finished it since. Sessions that queue for a connection thus need one search together.
+/// Runs [`recover`] for a session whose opening was requested at `asked`, unless another session
+/// has begun and finished it since. Sessions that queue for a connection thus need one search
+/// together.
 pub(crate) async fn recover_for_session(
     store: &PostgresStore,
     connection: &mut PgConnection,

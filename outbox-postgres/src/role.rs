@@ -1,11 +1,11 @@
-//! Which role a login lacks. The server only says what was denied, and that is a table or a function of ours.
+//! Names the role that a login lacks. The server's error names only the denied table or function.
 
 use outbox_core::StoreError;
 use outbox_migrations::quote_identifier;
 
 use crate::pool::Pool;
 
-/// What the server's refusal comes with until somebody knows which of the roles it takes.
+/// The hint for a privilege error, until a caller replaces it with the role that it needs.
 pub(crate) const ANY_ROLE: &str = "grant this login outbox_relay (to run a relay), outbox_operator \
      (to declare destinations, resend, adopt or send files), outbox_writer (to enqueue) or \
      outbox_reader (to read)";
@@ -29,20 +29,20 @@ pub(crate) const OPERATOR: Role = Role {
     name: "outbox_operator",
     may: "manage messages and destinations",
 };
-/// A relay that starts does this when its configuration says something new.
+/// A starting relay needs this if its configuration adds or changes a destination.
 pub(crate) const DECLARER: Role = Role {
     name: "outbox_operator",
     may: "declare destinations, which is required because this configuration adds or changes one",
 };
 
-/// For calls of which it is known which role they take.
+/// Adds the role that a call needs to its privilege errors.
 pub(crate) trait Takes: Sized {
-    /// Names `role` to a login that was denied something.
+    /// Names `role` in the hint if the pool's login was denied.
     fn takes(self, role: Role, pool: &Pool) -> Self {
         self.takes_as(role, pool.connect_options().get_username())
     }
 
-    /// Names `role` to `login`, if it was denied something.
+    /// Names `role` in the hint if `login` was denied.
     fn takes_as(self, role: Role, login: &str) -> Self;
 }
 

@@ -1,4 +1,4 @@
-//! Which topics are whose, and from which seq to which.
+//! Routes: which topics go to which destination, in which range of seqs.
 
 use std::collections::HashMap;
 
@@ -54,24 +54,24 @@ impl Routes {
         self.exact.iter().chain(&self.wildcards)
     }
 
-    /// Our patterns at `seq`.
+    /// Returns the destination's patterns at `seq`.
     pub(crate) fn patterns_at(&self, seq: Seq) -> Vec<TopicPattern> {
         self.patterns_within(seq, seq).cloned().collect()
     }
 
-    /// Our patterns for any seq from `lo` through `hi`.
+    /// Returns the destination's patterns for any seq from `lo` through `hi`.
     pub(crate) fn patterns_within(&self, lo: Seq, hi: Seq) -> impl Iterator<Item = &TopicPattern> {
         let routes = self.all().filter(move |route| route.overlaps(lo, hi));
         routes.map(|route| &route.pattern)
     }
 
-    /// Whether a message is ours.
+    /// Returns whether a message is routed to this destination.
     pub(crate) fn ours(&self, seq: Seq, topic: &str) -> bool {
         let names = |route: &Route| route.pattern.as_str() == topic && route.overlaps(seq, seq);
         self.exact.iter().any(names) || self.wildcards.iter().any(|r| r.covers(topic, seq))
     }
 
-    /// The last seq, from `from` on, up to which our patterns are the same.
+    /// The last seq, from `from` on, up to which the destination's patterns are the same.
     pub(crate) fn same_until(&self, from: Seq) -> Seq {
         let starts = self.all().map(|route| route.from);
         let ends = self.all().filter_map(|route| route.to).map(|to| to + 1);

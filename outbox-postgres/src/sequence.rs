@@ -69,7 +69,7 @@ pub(crate) async fn update(session: &mut PostgresSession) -> Result<(), StoreErr
     let mut known = session.member.sequence(Tick::default());
     known =
         known.filter(|last| (*last > position || has_gaps) && session.member.has_news(position));
-    // So it is for a backlog, whose statement returns the next value.
+    // An older value is also enough for a backlog, whose statement returns the next value.
     let taken = session.sequence.taken;
     let is_backlog = usize::try_from(taken - position).is_ok_and(|seqs| seqs >= session.limit.rows);
     known = known.max(is_backlog.then_some(taken));

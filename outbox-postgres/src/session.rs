@@ -1,7 +1,7 @@
-//! One leader's conversation about one destination. Each call borrows a connection.
+//! A leader's session for one destination. Each call borrows a connection.
 //!
-//! Everything it knows is loaded here and dies with it: after a crash or a promotion seqs are used
-//! again, and what was remembered would skip them.
+//! The session loads all its state when it opens, and none outlives it. After a crash or a
+//! promotion seqs are reused, and stale state would skip them.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -48,14 +48,14 @@ pub(crate) struct PostgresSession {
     /// The start of the last check that found that row.
     pub(crate) verified_at: (Tick, Instant),
     pub(crate) lease: Lease,
-    /// Settles are refused once the routes are no longer those of this version.
+    /// Settles are rejected once the routes have another version.
     pub(crate) route_version: i64,
     pub(crate) opened: Opened,
-    /// The row in `session` that a crash or a promotion would take away.
+    /// Identifies the row in `session`, which a crash or a promotion deletes.
     pub(crate) token: Uuid,
     pub(crate) routes: Arc<Routes>,
     pub(crate) member: Member,
-    /// Up to here messages that no route covers were counted when the session opened, perhaps by another
+    /// Unrouted messages had been counted up to this seq when the session opened, perhaps by a
     /// destination that was ahead.
     pub(crate) counted: Seq,
     /// When another destination was last found to count them.
@@ -184,7 +184,8 @@ impl PostgresSession {
         })
     }
 
-    /// Time since the oldest gap was found that was open when the session opened, for the ages of gaps.
+    /// Returns the clock for the ages of gaps. It starts at the discovery of the oldest gap that
+    /// the session loaded.
     pub(crate) fn now(&self) -> Duration {
         self.gaps_age + self.started.elapsed()
     }
@@ -225,10 +226,10 @@ impl PostgresSession {
         self.connection.finish(Ok(())).await
     }
 
-    /// Fails if the server has restarted since this session opened, and the cache may hold rows from
-    /// after that. This is the rule of [`Self::enter`], for the connections that filled the cache.
-    /// It also holds for sessions: each statement checks its session's row, so one that opened before
-    /// this session's last check reads nothing from after a restart.
+    /// Fails if the server has restarted since this session opened, and the cache may hold rows
+    /// from after that. This is the rule of [`Self::enter`], for the connections that filled the
+    /// cache. It also holds for sessions: each statement checks its session's row, so one that
+    /// opened before this session's last check reads nothing from after a restart.
     pub(crate) async fn verify_for_cache(&mut self) -> Result<(), StoreError> {
         let serial = self.member.serial();
         if serial.is_some() && serial <= self.verified
@@ -353,7 +354,7 @@ fn upload_bytes(settlement: &Settlement) -> usize {
     rows * 2 * limits::ERROR_TEXT_BYTES_MAX + seqs * 12
 }
 
-/// A destination with its lease and progress, as `open_lease.sql` answers.
+/// A destination with its lease and progress, as `open_lease.sql` returns them.
 struct LeaseState {
     owner: Option<String>,
     epoch: i64,
@@ -433,7 +434,7 @@ impl LeaseState {
         }))
     }
 
-    /// The lease is ours, and the sequence has not gone back.
+    /// Checks that this relay holds the lease, and that the sequence has not moved backwards.
     fn check(&self, lease: &Lease) -> Result<(), StoreError> {
         if self.epoch != lease.epoch || self.owner.as_deref() != Some(&lease.owner) {
             return Err(StoreError::LeaseLost {
@@ -448,7 +449,7 @@ impl LeaseState {
     }
 }
 
-/// `None` when a text is none of its type.
+/// Returns `None` if a snapshot or the gaps cannot be parsed.
 fn read_reading(row: &PgRow, cursor: Seq) -> sqlx::Result<Option<Stored>> {
     let snapshot: Option<&str> = row.try_get("snapshot")?;
     let snapshot = snapshot.map(str::parse::<Snapshot>).transpose();
@@ -468,7 +469,7 @@ fn read_reading(row: &PgRow, cursor: Seq) -> sqlx::Result<Option<Stored>> {
     }))
 }
 
-/// Ranges with both ends included, of an `int8multirange`: `{[1,6),[7,8)}`.
+/// Parses an `int8multirange`, such as `{[1,6),[7,8)}`, into inclusive ranges.
 fn read_ranges(text: &str) -> Option<Vec<(Seq, Seq)>> {
     let inner = text.strip_prefix('{')?.strip_suffix('}')?;
     let ranges = inner.split_terminator(')').map(|range| {
@@ -481,7 +482,7 @@ fn read_ranges(text: &str) -> Option<Vec<(Seq, Seq)>> {
     ranges.collect()
 }
 
-/// The same the other way round.
+/// Formats inclusive ranges as an `int8multirange`.
 pub(crate) fn write_ranges(ranges: &[(Seq, Seq)]) -> String {
     let ranges: Vec<String> = ranges
         .iter()

@@ -1,4 +1,4 @@
-//! Messages with a delivery row or behind a marker, and what operators asked for.
+//! Reads the messages that have a delivery record or follow a marker, and operators' requests.
 //!
 //! Rows are read first and their messages fetched by constant seqs, so that only the partitions
 //! they lie in are opened.
@@ -20,8 +20,7 @@ use crate::page_statement::{copy_seqs, heads_of_seqs, lengths_of_key, lengths_of
 use crate::session::PostgresSession;
 use crate::sql::{DUE, EDITED, PARKED, PARKED_ROWS, REQUESTED, REQUESTS};
 
-/// Most seqs of the log that one look behind a marker scans: they are filtered by key, not
-/// found by an index.
+/// The most seqs in one scan after a marker. It filters by key, which has no index.
 const MARKER_SCAN_SEQS: Seq = 250_000;
 
 /// Most messages of all requests handed out at once.
@@ -80,7 +79,7 @@ pub(crate) async fn due(
     })
 }
 
-/// What an operator has mended goes in the place of what was committed.
+/// Replaces the committed payloads and headers with operators' edits.
 async fn put_edits(
     session: &mut PostgresSession,
     seqs: Vec<Seq>,
@@ -129,7 +128,8 @@ fn state(word: &str) -> Result<DeliveryState, StoreError> {
         .ok_or_else(|| damaged("read a delivery record", format!("unknown state {word:?}")))
 }
 
-/// The first parked messages of a key: its rows, else its followers behind the marker.
+/// Returns a key's first parked messages: those with delivery records, or else those after its
+/// marker.
 pub(crate) async fn parked(
     session: &mut PostgresSession,
     key: &KeyRef,
@@ -211,8 +211,9 @@ async fn fetch_parked(
     Ok((parked.collect(), taken))
 }
 
-/// Re-reads a key's followers from the log, one stretch at a time. What has committed since the last page is left
-/// to the next one, which waits until it is durable, and would hand it out again.
+/// Re-reads a key's messages after its marker, one range at a time. Rows that committed since the
+/// last page are left to the next page, which waits until they are durable and would otherwise
+/// duplicate them.
 async fn behind_marker(
     session: &mut PostgresSession,
     key: &KeyRef,
@@ -262,7 +263,7 @@ async fn behind_marker(
     })
 }
 
-/// What operators asked for, with the delivery rows of the messages.
+/// Returns the open requests, with the delivery records of their messages.
 pub(crate) async fn requests(session: &mut PostgresSession) -> Result<Vec<Request>, StoreError> {
     let doing = "read operator requests";
     let rows = session
@@ -323,7 +324,7 @@ async fn requested(
     rows.iter().map(read_requested).collect()
 }
 
-/// The text of a column, as far as it is one: a database without an encoding takes any bytes.
+/// Converts a column to text lossily, because a `SQL_ASCII` database accepts any bytes.
 fn shown(row: &PgRow, at: usize) -> Option<String> {
     let bytes = row.try_get_raw(at).ok()?.as_bytes().ok()?;
     Some(String::from_utf8_lossy(bytes).into_owned())

@@ -1,4 +1,4 @@
-//! Settle: what became of messages, in one statement, under the epoch.
+//! Settle: writes the outcomes of messages in one statement, fenced by the lease's epoch.
 
 use std::collections::BTreeMap;
 
@@ -139,7 +139,7 @@ fn has_records(settlement: &Settlement) -> bool {
         && settlement.requests.is_empty())
 }
 
-/// Runs the statement; `None` when the guard found nothing, and then nothing was written.
+/// Runs the statement. Returns `None` if its guard failed, in which case nothing was written.
 async fn write(
     session: &mut PostgresSession,
     settlement: &Settlement,
@@ -159,7 +159,7 @@ async fn write(
         .copied()
         .filter(|seq| upserts.seqs.binary_search(seq).is_err());
     let removed: Vec<Seq> = removed.collect();
-    // Of one key the last word counts; one statement cannot write a row twice.
+    // The last marker of a key wins, because one statement cannot write a row twice.
     let markers: BTreeMap<_, _> = settlement
         .markers
         .iter()
@@ -225,7 +225,7 @@ async fn write(
     .transpose()
 }
 
-/// Why nothing may be written: the lease is lost, or else `otherwise`.
+/// Returns why a settle was rejected: the lease is lost, or else `otherwise`.
 async fn refused(
     session: &mut PostgresSession,
     otherwise: impl Into<String>,
@@ -267,7 +267,7 @@ fn unrouted_up_to(pages: &[(Seq, Vec<Unrouted>)], cursor: Seq) -> Vec<Unrouted> 
     topics.into_values().collect()
 }
 
-/// Delivery rows by column, as UNNEST takes them, in seq order; of one seq the last.
+/// Delivery records as columns for UNNEST, sorted by seq. The last record of a seq wins.
 #[derive(Default)]
 struct Upserts<'a> {
     seqs: Vec<Seq>,

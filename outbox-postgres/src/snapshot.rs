@@ -3,14 +3,14 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// A `pg_snapshot`. Transactions below `xmax` had ended, but for those in `running`; one at or above
-/// `xmax` had not. It may have begun all the same: `xmax` is the latest *ended* transaction plus one, and
-/// no bound for those that run.
+/// A `pg_snapshot`. Transactions below `xmax` had ended, except those in `running`. One at or above
+/// `xmax` had not ended, but may have begun: `xmax` is the latest *ended* transaction plus one, so
+/// it does not bound the running ones.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Snapshot {
     xmin: u64,
     xmax: u64,
-    /// Sorted, without repetitions.
+    /// Sorted, without duplicates.
     running: Vec<u64>,
 }
 
@@ -30,16 +30,16 @@ impl Snapshot {
         xid < self.xmax && self.running.binary_search(&xid).is_err()
     }
 
-    /// The lowest transaction that this snapshot shows and `earlier` did not: rows that became visible in
-    /// between are of this one or of later ones. `None`: nothing became visible.
+    /// The lowest transaction that this snapshot shows and `earlier` did not: rows that became
+    /// visible in between are of this one or of later ones. `None`: nothing became visible.
     pub(crate) fn first_ended_since(&self, earlier: &Self) -> Option<u64> {
         let ran = earlier.running.iter().copied().find(|&x| self.shows(x));
-        // Ends after as many steps as transactions run now, and one.
+        // This takes at most one step more than there are running transactions.
         ran.or_else(|| (earlier.xmax..self.xmax).find(|&x| self.shows(x)))
     }
 
-    /// The transaction whose number ends with these 32 bits, as `pg_locks` shows it. Those that run are
-    /// less than 2³¹ away from any snapshot, or the server would have stopped.
+    /// Extends the 32 bits that `pg_locks` shows to a full xid. A running transaction is less than
+    /// 2³¹ away from any snapshot, or the server would have stopped.
     pub(crate) fn whole_xid(&self, low_bits: u32) -> u64 {
         let near = low_bits.wrapping_sub(self.xmax as u32).cast_signed();
         self.xmax.saturating_add_signed(near.into())

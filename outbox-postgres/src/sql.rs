@@ -1,7 +1,7 @@
 //! The statements, one file each, with the schema's name put in once.
 //!
-//! Each file's header says who calls it, what it locks and which index it uses. A test prepares
-//! every file against a migrated database.
+//! Each file's header names its callers, its locks and its indexes. A test prepares every file
+//! against a migrated database.
 
 use sqlx::postgres::PgArguments;
 use sqlx::query::Query;
@@ -214,11 +214,11 @@ statements! {
     VISITORS = "visitors";
 }
 
-/// Every statement for one schema. Cheap to clone out of.
+/// Every statement for one schema. Cloning a statement's text is cheap.
 #[derive(Clone, Debug)]
 pub(crate) struct Statements {
     texts: Vec<SqlStr>,
-    /// Connections may not keep them prepared.
+    /// Whether connections must not keep them prepared.
     stateless: Stateless,
 }
 
@@ -234,8 +234,8 @@ impl Statements {
         }
     }
 
-    /// For a transaction-mode pooler: nothing is left on a server connection, for the next
-    /// transaction may get another one.
+    /// Keeps no statement prepared, because a transaction-mode pooler may run the next transaction
+    /// on another backend.
     pub(crate) fn unprepared(self) -> Self {
         self.stateless.set();
         self
@@ -256,7 +256,7 @@ impl Statements {
     }
 }
 
-/// One statement for one schema, for those who need no other.
+/// Returns one statement for one schema, for callers that have no [`Statements`].
 pub(crate) fn once(statement: Statement, schema: &str) -> Query<'static, Postgres, PgArguments> {
     sqlx::query(text(statement, schema)).persistent(false)
 }
@@ -284,7 +284,7 @@ fn in_schema(text: &str, schema: &str) -> SqlStr {
     AssertSqlSafe(outbox_migrations::in_schema(&body(text), schema)).into_sql_str()
 }
 
-/// One text without the header, which would only be sent for nothing.
+/// Removes the comments, which the server does not need.
 fn body(text: &str) -> String {
     let lines: Vec<&str> = text
         .lines()

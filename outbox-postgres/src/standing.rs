@@ -1,4 +1,4 @@
-//! How far consumers are: their processes leave it beside the inbox, and whoever watches them reads it.
+//! The status of consumers, which their processes report to the inbox and monitoring reads.
 
 use chrono::{DateTime, Utc};
 use outbox_core::{ConsumerHealth, ConsumerQueue, ConsumerReport, ConsumerStatus, InboxError};
@@ -11,7 +11,7 @@ use crate::charset::storable;
 use crate::inbox::{BEGIN, PostgresInbox, code, failed};
 use crate::inbox_admin::NoPrivilege;
 
-/// Processes that have said nothing for a day are gone: the next one of their consumer removes them.
+/// A process that has not reported for a day is deleted by the next report of its consumer.
 pub(crate) const REPORT: &str = "with gone as (
         delete from {schema}.inbox_consumer
          where consumer = $1 and instance <> $2 and reported_at < clock_timestamp() - interval '1 day')
@@ -23,7 +23,7 @@ pub(crate) const REPORT: &str = "with gone as (
             applied_per_second = excluded.applied_per_second, arrived_per_second = excluded.arrived_per_second,
             reported_at = clock_timestamp()";
 
-/// What a process said before it went counts no longer than half a minute beside the others.
+/// Ignores a process whose report is more than 30 s older than its consumer's latest.
 const STANDINGS: &str = "select c.consumer, extract(epoch from clock_timestamp() - max(c.reported_at))::float8,
             extract(epoch from clock_timestamp() - min(c.waits_since))::float8, case when count(c.waiting) > 0 then least(sum(c.waiting), 9223372036854775807)::int8 end,
             sum(c.applied_per_second), sum(c.arrived_per_second)
@@ -86,10 +86,11 @@ impl PostgresInbox {
         Ok(all)
     }
 
-    /// How far each consumer is that has said so here, the worst first, at most ten thousand. The role needs `select` on `inbox_consumer`.
+    /// Returns the status of up to 10,000 consumers that have reported here, the worst first. The
+    /// role needs `select` on `inbox_consumer`.
     ///
     /// # Errors
-    /// What the database says.
+    /// If the database returns an error.
     pub async fn standings(&self) -> Result<Vec<ConsumerStatus>, InboxError> {
         let query = sqlx::query(AssertSqlSafe(in_schema(STANDINGS, self.schema())));
         let mut tx = self.begin_looking().await?;

@@ -1,4 +1,4 @@
-//! The store: options, connections, and the calls that are not one destination's.
+//! Opens and migrates the store, and implements its ports by delegating to the layers below.
 
 mod append;
 pub(crate) mod settings;
@@ -82,7 +82,7 @@ struct Inner {
     consumer_pool: PgPool,
     bell: Mutex<Bell>,
     sharing: Sharing,
-    /// See [`Store::set_name`].
+    /// See [`outbox_core::Store::set_name`].
     name: std::sync::OnceLock<String>,
 }
 
@@ -91,12 +91,12 @@ impl PostgresStore {
         self.inner.name.get().map(String::as_str)
     }
 
-    /// Connects once, to fail early when the url is wrong. The schema may be missing still:
-    /// `migrate` makes it.
+    /// Opens one connection, so that a wrong URL fails early. The schema need not exist yet:
+    /// `migrate` creates it.
     ///
     /// # Errors
-    /// [`StoreError::Outage`] when the server does not answer, [`StoreError::Refused`] when it
-    /// knows no such database or user, or when an option is out of bounds.
+    /// [`StoreError::Outage`] if the server does not respond. [`StoreError::Refused`] if the
+    /// database or the user does not exist, or an option is out of bounds.
     pub async fn connect(options: PostgresOptions) -> Result<Self, StoreError> {
         Self::connect_with(options, ConnectionSettings::default()).await
     }
@@ -137,8 +137,9 @@ impl PostgresStore {
         })
     }
 
-    /// Creates or upgrades the schema as [`Admin::migrate`](outbox_core::Admin::migrate) does, also when it, or
-    /// something in it, belongs to `owner`: whatever that role has put there runs with the rights of this login.
+    /// Creates or upgrades the schema as [`Admin::migrate`](outbox_core::Admin::migrate) does, also
+    /// when it, or something in it, belongs to `owner`: whatever that role has put there runs with
+    /// the privileges of this login.
     ///
     /// # Errors
     /// As [`Admin::migrate`](outbox_core::Admin::migrate).
@@ -155,14 +156,14 @@ impl PostgresStore {
         self.inner.bell.lock().await
     }
 
-    /// The inbox in this database and schema, over this store's connections: for tools that look into
-    /// it. A consumer makes one over a pool of its own.
+    /// Returns the inbox in this database and schema, on this store's connections. It is meant for
+    /// tools that inspect the inbox. A consumer creates one on its own pool.
     pub fn inbox(&self) -> PostgresInbox {
         let inbox = PostgresInbox::with_schema(self.inner.consumer_pool.clone(), self.schema());
         inbox.on_store(self.pool().clone())
     }
 
-    /// How the store is reached from here, see [`Connector::place`].
+    /// Returns the address at which this process reaches the store, as `host:port/database`.
     pub(crate) fn place(&self) -> &str {
         self.inner.pool.connector().place()
     }
@@ -195,7 +196,7 @@ impl PostgresStore {
         self.inner.statements.query(statement)
     }
 
-    /// Nothing may be kept on a server connection, no prepared statement either.
+    /// Returns whether no state, including prepared statements, may be left on a connection.
     pub(crate) fn pooled(&self) -> bool {
         self.inner.pool.is_pooled()
     }

@@ -1,5 +1,5 @@
 //! Named timers: a service sets and cancels them here, a relay fires them in `fire`, and operators
-//! use `admin`.
+//! use `admin::timers`.
 
 mod admin;
 mod fire;

@@ -1,4 +1,5 @@
-//! What lies at or below a reader's position and was not handed out yet: late rows of the next pages.
+//! The rows at or below a reader's position that were not handed out yet. Later pages return them
+//! as late rows.
 
 use outbox_core::Seq;
 
@@ -10,12 +11,12 @@ use crate::snapshot::Snapshot;
 pub(crate) struct ToCome<'a> {
     /// Both ends included.
     pub(crate) gaps: Vec<(Seq, Seq)>,
-    /// `None`: all rows in the gaps are still to come.
+    /// With `None`, all rows in the gaps are unread.
     pub(crate) since: Option<&'a Snapshot>,
 }
 
 impl ToCome<'_> {
-    /// SQL that leaves them out, to be added to a condition about `m`, a message of the log.
+    /// Returns SQL that excludes these rows, to append to a condition on the message row `m`.
     pub(crate) fn left_out(&self) -> String {
         if self.gaps.is_empty() {
             return String::new();

@@ -13,8 +13,8 @@ use crate::session::PostgresSession;
 use crate::sharing::Tick;
 use crate::sql::COUNTER;
 
-/// How long a session goes by that another destination counts unrouted messages. That one is known to live for
-/// much longer.
+/// How long a session relies on another destination to count unrouted messages before it checks
+/// again. That destination's leader counts as alive for much longer.
 const COUNTER_PERIOD: Duration = Duration::from_secs(1);
 
 /// Messages of other topics than a session's own, by topic.
@@ -36,8 +36,8 @@ pub(crate) fn count(topics: &mut Foreign, topic: &Arc<str>, seq: Seq) {
     known.last = known.last.max(seq);
 }
 
-/// Of the topics that are not ours, those that are nobody's. Routes may have been added since they
-/// were read, so nobody's topics are looked up again before they count.
+/// Returns the foreign topics that no destination covers. Routes may have been added since they
+/// were read, so they are read again before a topic counts as unrouted.
 pub(crate) async fn among(
     session: &mut PostgresSession,
     mut foreign: Foreign,
@@ -79,8 +79,9 @@ async fn refresh_routes(session: &mut PostgresSession) -> Result<(), StoreError>
     Ok(())
 }
 
-/// Every session sees what no route covers, and one counts it. Which one is decided when there is something to
-/// count: a destination that nobody serves any more would count nothing for ever.
+/// Returns whether this session counts unrouted messages, which every session sees. This is decided
+/// each time there are some, because a fixed destination would stop counting once no relay serves
+/// it.
 async fn counts_unrouted(session: &mut PostgresSession) -> Result<bool, StoreError> {
     let doing = "determine which destination counts unrouted messages";
     let row = session

@@ -1,9 +1,9 @@
-//! What was handed out and is not settled: which snapshot the store may hold beside its cursor.
+//! Tracks the pages that are not settled yet, to decide which snapshot is stored with the cursor.
 //!
-//! Pages are read ahead of settlements. The store's sentence is the reader's (`reading`), about its own
-//! cursor: *everything at or below it that this snapshot shows is settled*. It is true for the snapshot of
-//! a page once that page and those before it are settled, their late rows as well; a late row that is not
-//! stays a gap in the store, so that the next session finds it.
+//! Pages are read ahead of settlements. The store keeps the invariant of `reading` for its cursor:
+//! *every row at or below the cursor that the stored snapshot shows is settled*. That holds for a
+//! page's snapshot once that page and all earlier ones are settled, including their late rows. An
+//! unsettled late row stays a gap in the store, so that the next session finds it.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,7 +12,8 @@ use outbox_core::Seq;
 use crate::reading::LateRow;
 use crate::snapshot::Snapshot;
 
-/// Late rows may take several pages: those at or below `through` that this snapshot shows are settled as well.
+/// The progress of a scan for late rows that takes several pages: those at or below `through` that
+/// `snapshot` shows are settled too. It is stored in the columns `look` and `look_through`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Look {
     pub(crate) snapshot: Snapshot,
@@ -25,18 +26,19 @@ struct Page {
     through: Seq,
     /// `None` when some of the late rows that it shows come with a later page.
     snapshot: Option<Snapshot>,
-    /// Then: how far they came.
+    /// In that case, how far this page has scanned.
     look: Option<Look>,
     /// Late rows that are not settled.
     late: usize,
-    /// Late rows that are not ours: nobody settles them, but they are counted when the page is.
+    /// Late rows of other destinations. They are not settled singly, but counted when the page is
+    /// settled.
     others: Vec<Seq>,
 }
 
 /// Pages that are not settled, in order. There are as many as the relay reads ahead.
 #[derive(Debug, Default)]
 pub(crate) struct Unsettled {
-    /// The last one that is.
+    /// The last settled page.
     settled: Page,
     pages: VecDeque<Page>,
     /// How many pages were settled.
@@ -59,8 +61,8 @@ impl Unsettled {
         }
     }
 
-    /// A page was read: every row up to `through` that `snapshot` shows was handed out, or, unless it is
-    /// `whole`, the late ones up to the last of `late`.
+    /// Records a page. If it is `whole`, every row up to `through` that `snapshot` shows was handed
+    /// out. Otherwise only the late rows up to the last of `late` were.
     pub(crate) fn hand_out(
         &mut self,
         through: Seq,
@@ -87,12 +89,12 @@ impl Unsettled {
         if !late.is_empty() || last.through < through {
             self.pages.push_back(page);
         } else if page.snapshot.is_some() {
-            // Nothing to settle: the last page is known to be whole in a newer snapshot.
+            // Nothing to settle: the last page is known to be complete in a newer snapshot.
             (last.snapshot, last.look) = (page.snapshot, None);
         }
     }
 
-    /// Everything up to `cursor` is settled, and of the late rows these.
+    /// Records that the rows up to `cursor` and the `late` ones are settled.
     pub(crate) fn settle(&mut self, cursor: Seq, late: &[Seq]) {
         for seq in late {
             if let Some(number) = self.late.remove(seq) {
@@ -108,12 +110,12 @@ impl Unsettled {
         }
     }
 
-    /// Everything at or below the settled cursor that this one shows is settled.
+    /// Returns the snapshot whose rows at or below the settled cursor are all settled.
     pub(crate) fn snapshot(&self) -> Option<&Snapshot> {
         self.settled.snapshot.as_ref()
     }
 
-    /// And what of the late rows behind that snapshot is settled.
+    /// Returns how far the late rows of a newer snapshot are settled.
     pub(crate) fn look(&self) -> Option<&Look> {
         self.settled.look.as_ref()
     }
@@ -123,8 +125,8 @@ impl Unsettled {
         !self.late.is_empty()
     }
 
-    /// What the store keeps as gaps beside `cursor`: those that are `open`, and late rows that are not
-    /// settled. Beyond the cursor a new session reads anyway.
+    /// Returns the gaps to store with `cursor`: the `open` ones, and unsettled late rows. Those
+    /// above the cursor are omitted, because a new session reads them anyway.
     pub(crate) fn gaps(
         &self,
         open: impl Iterator<Item = (Seq, Seq)>,

@@ -8,7 +8,7 @@
 //! - `progress`: cursors and delivery records, which are read only after they may have changed.
 //! - `counters`: the statistics that show without a visit whether anything has changed.
 //! - `records`: the relays' records of their visits.
-//! - `route`: the connections, and their release at a pooler.
+//! - `endpoint`: the connections, and their release at a pooler.
 
 mod counters;
 mod progress;

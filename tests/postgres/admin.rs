@@ -1,5 +1,5 @@
-//! The operator's calls where PostgreSQL has more to say than the common contract: versions, two
-//! schemas, looking far back.
+//! Operators' calls beyond the shared conformance cases: schema versions, two schemas, and searches
+//! for old messages.
 
 use chrono::TimeDelta;
 use outbox_core::{
@@ -283,7 +283,7 @@ async fn start_at_a_time_skips_earlier_messages_but_no_open_transaction() {
     assert_eq!(payloads(&read(&mut *session, 2).await), ["2", "3"]);
 }
 
-/// `seq_at` answers a seq between the last earlier message and the one that is meant.
+/// `seq_at` returns a seq between the last earlier message and the wanted one.
 async fn first_at_or_after(stage: &Stage, seq: i64) -> i64 {
     let answer: i64 =
         sqlx::query_scalar("select outbox.seq_at(created_at) from outbox.message where seq = $1")

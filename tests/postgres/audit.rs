@@ -1,4 +1,4 @@
-//! What an operator decides is written down, whichever way he goes.
+//! The audit log records an operator's changes, however they are made.
 
 use outbox_core::{Admin, AuditFilter};
 use outbox_tests::conformance::stage::{destination, lead, messages};
@@ -6,7 +6,7 @@ use sqlx::{Connection, PgConnection};
 
 use crate::stage::{Stage, connect};
 
-/// What an operator decides is noted with the login that the server knows, and nobody else can change it.
+/// The audit log records the authenticated login, and no other role can change the entry.
 #[tokio::test]
 async fn an_operator_can_neither_leave_a_decision_out_nor_put_it_on_somebody_else() {
     let stage = Stage::new().await;
@@ -21,7 +21,7 @@ async fn an_operator_can_neither_leave_a_decision_out_nor_put_it_on_somebody_els
         .fetch_one(&pool)
         .await
         .expect("read");
-    // By hand, as somebody would who does not want to be seen.
+    // Plain SQL, as an operator would use to evade the audit log.
     sqlx::raw_sql("set role outbox_operator; select outbox.pause_destination('d', true)")
         .execute(&pool)
         .await
@@ -46,8 +46,8 @@ async fn an_operator_can_neither_leave_a_decision_out_nor_put_it_on_somebody_els
     assert_eq!((last.action.as_str(), last.login), ("pause", Some(login)));
 }
 
-/// Everything that an operator may write, and what is noted of it: `None` where it decides nothing about messages that are
-/// there. `left` is a destination that nobody leads, 8 is dead, 9 is nobody's.
+/// Every write that an operator may make, with its audit entry. That is `None` if it affects no
+/// existing message. Destination `left` has no leader, seq 8 is dead, and seq 9 is unrouted.
 const DECISIONS: &[(&str, &str, Option<&str>)] = &[
     (
         "execute add_destination",
@@ -293,7 +293,7 @@ const READS: [&str; 9] = [
     "seq_at(now())",
 ];
 
-/// What the catalogue says an operator may write.
+/// Lists an operator's write privileges from the catalog.
 const RIGHTS: &str = "
     select format('execute %s', p.proname) from pg_proc p
      where p.pronamespace = 'outbox'::regnamespace and p.provolatile = 'v'
@@ -309,7 +309,7 @@ const RIGHTS: &str = "
        and has_column_privilege('outbox_operator', c.oid, a.attnum, 'update')
     order by 1";
 
-/// Whichever way he goes: a right that is new here needs a line in the list.
+/// Each new privilege needs an entry in [`DECISIONS`].
 #[tokio::test]
 async fn whatever_an_operator_may_write_is_noted_if_it_decides_something() {
     let stage = Stage::new().await;
@@ -363,7 +363,7 @@ async fn whatever_an_operator_may_write_is_noted_if_it_decides_something() {
     assert_eq!(wrong, [""; 0]);
 }
 
-/// Each of them once was a way to decide without being seen, or to keep relays or others from their work.
+/// Each statement tries to evade the audit log, or to block relays or other users.
 #[tokio::test]
 async fn an_operator_finds_no_way_round_what_is_noted() {
     let stage = Stage::new().await;
@@ -417,7 +417,7 @@ async fn an_operator_finds_no_way_round_what_is_noted() {
             .expect("read");
         assert_eq!(last, expected, "{sql}");
     }
-    // A line stays with the name that its destination had.
+    // An entry keeps the name that its destination had at the time.
     let renamed = "begin; select outbox.leave_request('left', 'discard', '{1}', null);
                    select outbox.rename_destination('left', 'right');
                    select outbox.leave_request('right', 'discard', '{}', null); commit";

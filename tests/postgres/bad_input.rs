@@ -8,7 +8,7 @@ use crate::stage::Stage;
 /// SQLSTATE invalid_parameter_value.
 const INVALID: &str = "22023";
 
-/// Statement, and what its error says.
+/// Each statement, with parts of its error text.
 const CASES: &[(&str, &[&str])] = &[
     ("select outbox.enqueue(null, '{}')", &["topic is null"]),
     ("select outbox.enqueue('', '{}')", &["topic is empty"]),
@@ -223,7 +223,8 @@ async fn messages_at_every_limit_are_accepted() {
     assert_eq!(stage.number("select count(*) from outbox.message").await, 5);
 }
 
-/// A rule puts the caller's expressions in place of the values, wherever they are named.
+/// A rule substitutes the caller's expression at each use of a value, so it is evaluated
+/// repeatedly.
 #[tokio::test]
 async fn what_an_expression_answers_the_second_time_is_not_stored() {
     let stage = Stage::new().await;

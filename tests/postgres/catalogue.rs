@@ -5,8 +5,8 @@ use outbox_tests::postgres::TestDb;
 use sqlx::AssertSqlSafe;
 
 /// Everything that a schema is made of, one object a row. Columns are numbered without the dropped
-/// ones, and default privileges are spelled out. `NOT NULL` is part of the column: PostgreSQL 18 also
-/// lists it as a constraint, under a generated name.
+/// ones, and default privileges are spelled out. `NOT NULL` is part of the column: PostgreSQL 18
+/// also lists it as a constraint, under a generated name.
 const CATALOGUE: &str = "
     with home as (select '{schema_in_text}'::regnamespace::oid as oid),
     acl as (

@@ -18,7 +18,8 @@ impl StoppedClock {
     /// Stops the clock. The runtime must be single-threaded.
     pub fn new() -> Self {
         let (release, released) = channel();
-        // A paused clock jumps to the next timer when the runtime is idle, unless a blocking task runs.
+        // A paused clock jumps to the next timer when the runtime is idle, unless a blocking task
+        // runs.
         tokio::task::spawn_blocking(move || released.recv_timeout(STOPPED_MAX));
         tokio::time::pause();
         Self { _release: release }

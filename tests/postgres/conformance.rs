@@ -111,7 +111,7 @@ impl Fixture for PostgresFixture {
             .expect("truncate");
     }
 
-    /// `CREATE DATABASE … TEMPLATE`, which wants nobody connected: every connection is cut.
+    /// Uses `CREATE DATABASE … TEMPLATE`, which allows no connections, so all are terminated.
     async fn copied(&self) -> Box<dyn Fixture> {
         let copy = TestDb::new().await;
         copy_database(&self.database, &copy).await;
@@ -201,7 +201,7 @@ pub async fn copy_database(from: &TestDb, to: &TestDb) {
     let (from, to) = (from.name(), to.name());
     let cut = "select pg_terminate_backend(pid, 10000) from pg_stat_activity \
          where datname = any ($1)";
-    // Twice: a pool may connect again in between.
+    // Retry, because a pool may reconnect in between.
     for attempt in 0.. {
         sqlx::query(cut)
             .bind([from, to])

@@ -75,7 +75,7 @@ async fn a_consumer_in_any_language_says_how_far_it_is() {
     );
     assert_eq!((mail.behind_seconds, mail.waiting), (None, None));
 
-    // One login leaves room for the consumers of others.
+    // One login cannot use up the room for other logins' consumers.
     let many = "select outbox.report_consumer('c' || n) from generate_series(1, 1000) n";
     let refused = sqlx::query(many)
         .execute(&pool)
@@ -95,7 +95,7 @@ async fn a_consumer_in_any_language_says_how_far_it_is() {
     let theirs = "select outbox.report_consumer('theirs')";
     sqlx::query(theirs).execute(&other).await.expect(theirs);
 
-    // Somebody who leaves his transaction open holds up nobody who reports within his own.
+    // A report in an open transaction does not block a report in another one.
     let mut open = stage.pool().begin().await.expect("begin");
     let call = "select outbox.report_consumer('billing', null, 0)";
     sqlx::query(call).execute(&mut *open).await.expect(call);

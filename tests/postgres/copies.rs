@@ -1,5 +1,5 @@
-//! Every way in which two histories of seqs come about, with the real relay and the real log: what was
-//! committed against what was delivered.
+//! Every way in which a store's history can fork. Each test runs the real relay and bundled log,
+//! and compares the committed messages with the delivered ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -25,7 +25,7 @@ use crate::switch::Switch;
 const NAME: &str = "log";
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// The one log that everybody publishes to, and what should be in it.
+/// The bundled log that all relays publish to, and its expected contents.
 pub struct Stream {
     _folder: tempfile::TempDir,
     log: Arc<Log>,
@@ -39,7 +39,7 @@ pub struct Running {
     told: Told,
 }
 
-/// What it told.
+/// The alerts that the relay has fired.
 #[derive(Clone, Default)]
 struct Told(Arc<Mutex<Vec<Alert>>>);
 
@@ -144,7 +144,7 @@ impl Stream {
 }
 
 impl Running {
-    /// Waits until it says that it needs a person, and answers why.
+    /// Waits for the alert that the relay needs an operator, and returns its text.
     async fn needs_person(&self) -> String {
         let stopped = || {
             let told = self.told.0.lock().expect("no panic");
@@ -223,7 +223,7 @@ async fn a_snapshot_restored_in_place_loses_nothing_once_it_is_adopted() {
     relay.stop().await;
 }
 
-/// As `pg_restore --clean` does it, on a server that goes on running.
+/// As `pg_restore --clean` does it, on a server that keeps running.
 #[tokio::test]
 async fn a_dump_restored_over_its_own_database_loses_nothing_once_it_is_adopted() {
     let clients = Binaries::with_programs(&["pg_dump", "psql"]).expect("look for them");
@@ -271,7 +271,7 @@ async fn a_clone_beside_the_original_publishes_nothing_and_takes_nothing_away() 
     let copy = stream.relay(&clones_store);
     let why = copy.needs_person().await;
     assert!(why.contains("has moved"), "{why}");
-    // In the log's eyes the same seqs, should the clone publish.
+    // If the clone published, the bundled log would get the same seqs twice.
     let mut aside = Stream::new();
     aside.commit(&clones_url, "outbox", "clone", 200).await;
     stream.commit(&url, "outbox", "original", 200).await;
@@ -304,7 +304,7 @@ async fn standbys_promoted_one_after_the_other_deliver_everything_and_need_nobod
         standbys.push(primary.standby().await.expect("a standby"));
     }
     primary.kill9().await.expect("killed");
-    // Both come to timeline 2, and give the same seqs.
+    // Both are promoted to timeline 2, and allocate the same seqs.
     for (n, standby) in standbys.iter().enumerate() {
         standby.promote().await.expect("promoted");
         switch.turn(&standby.url(&name));

@@ -1,4 +1,4 @@
-//! The doctor: each ailment is found, and the list in the handbook is the list of the checks.
+//! The doctor finds each problem, and the manual lists all of its checks.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,8 @@ async fn finding(stage: &Stage, check: &str) -> Finding {
     of_check.remove(0)
 }
 
-/// A statement that makes the store ill, the check that sees it, how bad it is, and a word of its text.
+/// A statement that causes a problem, the check that finds it, its severity, and a word of its
+/// text.
 const AILMENTS: &[(&str, &str, Severity, &str)] = &[
     (
         "alter sequence outbox.message_seq cache 10",
@@ -126,8 +127,8 @@ async fn each_ailment_is_found_and_has_a_cure() {
     }
 }
 
-/// Only a transaction that may have taken the missing seqs keeps a gap open; a relay that has not looked again
-/// does not.
+/// Only a transaction that may have taken the missing seqs keeps a gap open; a relay that has not
+/// polled since does not.
 #[tokio::test]
 async fn a_gap_is_stuck_only_while_somebody_may_fill_it() {
     let (stage, neighbor) = (Stage::new().await, Stage::new().await);
@@ -160,7 +161,7 @@ async fn a_gap_is_stuck_only_while_somebody_may_fill_it() {
     drop(later);
 }
 
-/// Messages in gaps wait as much as those behind the cursor.
+/// Messages in gaps count as pending, like those after the cursor.
 #[tokio::test]
 async fn what_waits_in_gaps_is_pending_and_what_was_settled_there_is_not() {
     let stage = Stage::new().await;
@@ -181,7 +182,7 @@ async fn what_waits_in_gaps_is_pending_and_what_was_settled_there_is_not() {
     assert_eq!(pending().await, (0, true, false), "nobody sees them yet");
     slow.commit().await.expect("committed");
     assert_eq!(pending().await, (400, true, true));
-    // More than is read to count them: then they are estimated.
+    // Beyond the limit for counting, the number is estimated.
     for _ in 0..3 {
         stage.enqueue(messages("t", 10_000)).await;
     }
@@ -223,7 +224,8 @@ async fn progress_of_another_store_and_a_sequence_behind_are_found() {
 #[tokio::test]
 async fn a_half_detached_partition_is_found() {
     let stage = Stage::new().await;
-    // DETACH CONCURRENTLY refuses a log with a default partition: whoever does it takes that away.
+    // DETACH CONCURRENTLY rejects a table with a default partition, so a DBA would remove that
+    // first.
     stage
         .run(
             "drop table outbox.message_default;
@@ -231,7 +233,7 @@ async fn a_half_detached_partition_is_found() {
              alter table outbox.message_default owner to outbox_owner",
         )
         .await;
-    // It waits for this snapshot, and is given up half-way.
+    // The detach waits for this snapshot, and is cancelled halfway.
     let mut reader = stage.pool().begin().await.expect("begin");
     sqlx::query("select count(*) from outbox.message")
         .execute(&mut *reader)

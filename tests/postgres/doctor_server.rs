@@ -1,5 +1,5 @@
-//! The doctor on servers that are ill themselves: settings, roles and horizons belong to the whole
-//! cluster, so each of these tests has one of its own.
+//! The doctor's checks of the server. Settings, roles and horizons belong to the whole cluster, so
+//! each test starts its own.
 
 use outbox_core::{Admin, Finding, Severity, StoreError};
 use outbox_tests::postgres::{Server, ServerOptions, TestDb};
@@ -22,8 +22,8 @@ async fn server(settings: &[&str]) -> (Server, TestDb) {
     (server, database)
 }
 
-/// What the doctor says about `check`, through a connection that is new: settings of a database
-/// or a role show in new ones only.
+/// Returns the finding of `check`. It opens a new connection, because only those get changed
+/// settings of a database or role.
 async fn finding(url: &str, check: &str) -> Finding {
     let findings = connect(url, "outbox").await.doctor().await.expect("doctor");
     let found = findings.into_iter().find(|f| f.check == check);
@@ -94,13 +94,13 @@ async fn commits_that_may_be_taken_back_and_roles_that_lost_something_are_found(
     }
 }
 
-/// How old is too old is tested without a server; here, that each kind of holder is seen, however
-/// many there are of another.
+/// Each kind of holder is found, however many of another kind exist. A unit test covers the age
+/// limits.
 #[tokio::test]
 async fn whoever_holds_the_horizon_is_seen() {
     let (_server, database) = server(&["wal_level=logical"]).await;
     let pool = database.pool();
-    // A slot waits for all transactions that run: it comes first.
+    // The slot is created first, because that waits for all running transactions.
     run(
         pool,
         "select pg_create_logical_replication_slot('slow', 'pgoutput')",
@@ -129,7 +129,7 @@ async fn whoever_holds_the_horizon_is_seen() {
     ] {
         assert!(found.text.contains(holder), "{found:?}");
     }
-    // Neither lets the database be dropped.
+    // Either would prevent dropping the database.
     drop(sessions);
     run(pool, "rollback prepared 'forgotten'").await;
     run(pool, "select pg_drop_replication_slot('slow')").await;

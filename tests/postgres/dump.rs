@@ -1,5 +1,5 @@
-//! A dump restored into another cluster, as an operator would: `pg_dumpall` for the roles, `pg_dump`
-//! and `psql` for the rest.
+//! A dump restored into another cluster, as an operator would: `pg_dumpall` for the roles,
+//! `pg_dump` and `psql` for the rest.
 
 use std::process::Output;
 
@@ -13,7 +13,7 @@ use crate::failover::finding;
 use crate::incarnation::{enqueue, migrated};
 use crate::stage::connect;
 
-/// Runs one of the client programs to a good end, and answers what it printed.
+/// Runs a client program, asserts that it succeeds, and returns its output.
 pub async fn client(binaries: &Binaries, program: &str, arguments: &[&str]) -> String {
     let ran = Command::new(binaries.program(program))
         .args(arguments)
@@ -29,7 +29,7 @@ pub async fn client(binaries: &Binaries, program: &str, arguments: &[&str]) -> S
     String::from_utf8(stdout).expect("text")
 }
 
-/// `sql` into `url`, stopping at the first error.
+/// Runs `sql` on `url`, and stops at the first error.
 pub async fn restore(binaries: &Binaries, url: &str, sql: &str) {
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(file.path(), sql).expect("written");
@@ -54,7 +54,8 @@ async fn a_dump_restored_elsewhere_publishes_nothing_until_it_is_adopted() {
     let pool = sqlx::PgPool::connect(&url).await.expect("connect");
     let mut session = lead(&store, "d", "first").await;
     enqueue(&pool, messages("t", 12)).await;
-    // A transaction of the original is open when the dump is taken: its gap is in it, its row not.
+    // A transaction of the original is open when the dump is taken, so the dump has its gap but not
+    // its row.
     let mut open = PgConnection::connect(&url).await.expect("connect");
     let mut held = open.begin().await.expect("begin");
     sqlx::query("select outbox.enqueue('t', '{}')")

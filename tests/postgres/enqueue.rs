@@ -10,12 +10,12 @@ use crate::stage::Stage;
 /// `enqueue_bytes` with everything given.
 const BYTES: &str = "select outbox.enqueue_bytes($1, $2, $3, $4, $5::jsonb, $6, $7)";
 
-/// The library's own way in, with the same arguments.
+/// The insert that the Rust library uses, with the same arguments.
 const OUTGOING: &str = "insert into outbox.outgoing \
     (id, topic, payload, content_type, key, headers, deliver_after, expires_at) \
     values (gen_random_uuid(), $1, $2, $3, $4, $5::jsonb, $6, $7)";
 
-/// Calls SQL with what `message` holds, unchecked by the library; answers what the server said.
+/// Enqueues `message` with SQL, bypassing the library's checks, and returns the server's error.
 async fn refusal(pool: &PgPool, message: &Message) -> String {
     let said = refusal_of(pool, BYTES, message).await;
     let outgoing = refusal_of(pool, OUTGOING, message).await;
@@ -44,7 +44,7 @@ fn of(bytes: usize) -> String {
     "x".repeat(bytes)
 }
 
-/// The numbers in the SQL are those of `outbox_core::limits`, and so are the words.
+/// The SQL functions have the same limits and error texts as `outbox_core::limits`.
 #[tokio::test]
 async fn the_server_refuses_what_the_library_refuses_in_the_same_words() {
     let stage = Stage::new().await;
@@ -144,7 +144,7 @@ async fn enqueue_rejects_what_only_resembles_a_valid_message() {
     assert_eq!(stage.number("select count(*) from outbox.message").await, 1);
 }
 
-/// Several rows at once, from anything that can be selected: each is checked and locked for itself.
+/// An INSERT … SELECT checks and locks each of its rows separately.
 #[tokio::test]
 async fn what_is_inserted_into_outgoing_is_checked_row_by_row() {
     let stage = Stage::new().await;
@@ -444,7 +444,7 @@ async fn batches_of_a_strict_topic_do_not_deadlock() {
     );
 }
 
-/// Writers hold no right on the tables, and so cannot name xid or seq.
+/// Writers have no privilege on the tables, so they cannot set xid or seq.
 #[tokio::test]
 async fn a_login_of_the_writer_role_can_enqueue_and_nothing_else() {
     let stage = Stage::new().await;
@@ -516,8 +516,7 @@ async fn a_stranger_can_call_nothing() {
     }
 }
 
-/// An unpinned search path was hijacked in a test: a caller's own function took the place of one
-/// of the server's.
+/// With an unpinned search path, a caller's function could replace a built-in one.
 #[tokio::test]
 async fn a_callers_search_path_changes_nothing() {
     let stage = Stage::new().await;

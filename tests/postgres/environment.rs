@@ -27,7 +27,8 @@ async fn finding(store: &PostgresStore, check: &str) -> Finding {
     found.expect("a finding for each check")
 }
 
-/// Delivers a message, dead-letters one with `error`, runs maintenance, and returns the stored text.
+/// Delivers a message, dead-letters one with `error`, runs maintenance, and returns the stored
+/// text.
 async fn exercise(store: &PostgresStore, pool: &PgPool, error: &str) -> String {
     let declared = [destination("d", &["a_b.*"])];
     store.declare(&declared).await.expect("declare");

@@ -1,4 +1,5 @@
-//! The outbox is a guest: it writes little while idle, and nothing where it must not.
+//! The outbox's footprint in the application's database: it writes little while idle, and nothing
+//! where it must not.
 
 use std::time::Duration;
 
@@ -35,7 +36,8 @@ async fn next_xid(database: &TestDb) -> i64 {
     xid.expect("a snapshot")
 }
 
-/// A heartbeat changes only an unlogged row, so it costs its commit record: 40 bytes, or 3.5 MB a day.
+/// A heartbeat changes only an unlogged row, so it costs its commit record: 40 bytes, or 3.5 MB a
+/// day.
 #[tokio::test]
 async fn only_the_heartbeat_of_an_idle_relay_takes_an_xid() {
     let server = server(&["autovacuum=off"]).await;

@@ -1,4 +1,4 @@
-//! A relay that seldom looks: a store in which nothing happens may sleep, and wakes at the bell.
+//! With a long poll interval, an idle store can be suspended, and a notification wakes the relay.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,13 +16,14 @@ use tokio_util::sync::CancellationToken;
 
 use crate::stage::Stage;
 
-/// Seconds since anything ran on one of the relay's connections. A new connection is one that something ran on.
+/// Seconds since anything ran on one of the relay's connections. Opening a connection counts as
+/// activity.
 const STILL: &str = "select coalesce(min(extract(epoch from clock_timestamp() - greatest(query_start, backend_start))), 0)::bigint \
      from pg_stat_activity where datname = current_database() and application_name = 'outbox'";
 
 const CURSOR: &str = "select coalesce(max(cursor), 0) from outbox.progress";
 
-/// What a bell needs at most, with a busy machine's patience.
+/// The timeout for a wake-up, with a margin for a busy machine.
 const AT_ONCE: Duration = Duration::from_secs(20);
 
 struct Running {
@@ -32,7 +33,7 @@ struct Running {
 }
 
 impl Running {
-    /// A relay that looks once in `poll_idle` when nothing happens.
+    /// Starts a relay that polls every `poll_idle` while idle.
     async fn start(stage: &Stage, poll_idle: Duration) -> Self {
         let declared = stage.store.declare(&[destination("d", &["*"])]).await;
         declared.expect("declare");
@@ -41,9 +42,10 @@ impl Running {
         let broker: Arc<dyn Broker> = Arc::new(LogBroker::new(log));
         let options = RelayOptions {
             poll_idle,
-            // It beats three times in this, and no more often than it looks.
+            // The relay sends three heartbeats in each TTL, so they are no more frequent than its
+            // polls.
             lease_ttl: poll_idle * 4,
-            // A last round of it follows what was sent.
+            // One last maintenance round follows a delivery.
             maintenance: Some(MaintenanceOptions {
                 interval: Duration::from_secs(1),
                 ..MaintenanceOptions::default()

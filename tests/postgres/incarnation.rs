@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use crate::stage::{Stage, connect};
 
-/// A private server on which nothing is flushed but when somebody forces it.
+/// Starts a private server that flushes its WAL only when forced to.
 async fn asynchronous_server() -> Server {
     let settings = ["fsync=on", "synchronous_commit=off", "wal_writer_delay=10s"];
     let settings = settings.map(str::to_owned).to_vec();
@@ -94,7 +94,7 @@ async fn what_a_crash_takes_back_was_never_handed_out_and_its_seqs_come_again() 
         handed_out.extend(read(&mut *session, 10).await);
     }
     session.settle(&through(50)).await.expect("settle");
-    // Visible, and nowhere on disk.
+    // These are visible, but not on disk.
     enqueue(pool, messages("t", 40)).await;
     server.kill9().await.expect("kill");
     server.restart().await.expect("restart");
@@ -138,7 +138,7 @@ async fn what_a_crash_takes_back_was_never_handed_out_and_its_seqs_come_again() 
     );
 }
 
-/// Applies a message in one of the ways that there are.
+/// Applies a message with the method that `way` names.
 async fn apply(pool: &PgPool, way: &str) {
     let inbox = PostgresInbox::new(pool.clone());
     let mut tx = inbox.begin().await.expect("begin");
@@ -163,7 +163,7 @@ async fn apply(pool: &PgPool, way: &str) {
     }
 }
 
-/// The broker has been told that it is done, and never sends it again.
+/// The consumer has acknowledged the message, so the broker never redelivers it.
 #[tokio::test]
 async fn what_a_consumer_has_applied_is_not_taken_back_by_a_crash() {
     let server = asynchronous_server().await;
@@ -224,7 +224,7 @@ async fn after_a_promotion_seqs_that_are_used_again_are_not_skipped() {
     standby.promote().await.expect("promote");
     let url = standby.url(database.name());
     let promoted = connect(&url, "outbox").await;
-    // At an address of its own it might as well be a copy.
+    // At a new address it cannot be distinguished from a copy.
     let lease = claim(&promoted, "d", "second").await;
     let refused = promoted.open(&lease).await.map(drop);
     let refused = refused.expect_err("never reached there before");
@@ -255,7 +255,7 @@ async fn after_a_promotion_seqs_that_are_used_again_are_not_skipped() {
     pool.close().await;
 }
 
-/// A pooler may hide a crash: the session's row is gone then, for its table is unlogged.
+/// A pooler may hide a crash: the session's row is gone then, because its table is unlogged.
 #[tokio::test]
 async fn a_session_that_lost_its_row_reads_nothing_more() {
     let stage = Stage::new().await;
@@ -269,8 +269,8 @@ async fn a_session_that_lost_its_row_reads_nothing_more() {
     assert!(matches!(error, StoreError::Outage(_)), "{error}");
 }
 
-/// The pooler waits for the server to come back, and then sends on whatever was asked: on a store that was
-/// restored meanwhile, old progress would pass by messages that are new.
+/// A pooler queues statements until the server is back. If the store was restored meanwhile, the
+/// old progress would skip new messages.
 #[tokio::test]
 async fn a_settle_behind_a_pooler_that_hid_another_server_changes_nothing() {
     let stage = Stage::new().await;

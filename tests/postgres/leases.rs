@@ -1,4 +1,4 @@
-//! Leases fence the store: who lost one changes nothing.
+//! Leases fence the store: a relay that has lost its lease changes nothing.
 
 use outbox_core::{DeliveryState, KeyRef, Message, Settlement, Store, StoreError};
 use outbox_postgres::Outbox;
@@ -153,7 +153,7 @@ async fn a_heart_beats_on_after_its_connection_was_cut() {
     );
 }
 
-/// The least rights: a login that is a member of `outbox_relay` and nothing else.
+/// Least privilege: a login that is a member of `outbox_relay` and nothing else.
 #[tokio::test]
 async fn a_login_of_the_relay_role_can_do_all_that_a_relay_does() {
     let stage = Stage::new().await;

@@ -1,4 +1,4 @@
-//! What only PostgreSQL can do, and every trap that it sets.
+//! The features and failure modes that only PostgreSQL has.
 
 mod admin;
 mod audit;

@@ -1,4 +1,5 @@
-//! Migrations that one can trust: whoever runs them, whatever others have put in the way, and by whichever tool.
+//! Migrations are safe with any login and any tool, whatever other roles have put into the
+//! database.
 
 use std::time::Duration;
 
@@ -59,7 +60,7 @@ async fn a_schema_that_somebody_else_made_is_refused_until_its_owner_is_trusted(
     theirs.close().await;
 }
 
-/// Who manages a database is often made a member of its tenants' roles.
+/// A database's administrator is often a member of its tenants' roles.
 #[tokio::test]
 async fn an_owner_with_fewer_rights_is_not_trusted_by_a_member_of_its_role() {
     let database = TestDb::new().await;
@@ -81,7 +82,7 @@ async fn an_owner_with_fewer_rights_is_not_trusted_by_a_member_of_its_role() {
     );
 }
 
-/// A trigger on the list of migrations would run with the rights of whoever migrates.
+/// A trigger on the list of migrations would run with the privileges of the migrating login.
 #[tokio::test]
 async fn what_a_stranger_has_put_into_the_schema_is_refused_by_name() {
     for (planted, what) in [
@@ -110,7 +111,8 @@ async fn what_a_stranger_has_put_into_the_schema_is_refused_by_name() {
     }
 }
 
-/// Many run it at each deployment: whoever waits for a lock on the log has every writer wait behind it.
+/// Many users migrate at each deployment. Waiting for a lock on the message table would block every
+/// writer.
 #[tokio::test]
 async fn running_it_again_waits_for_no_writer_and_no_reader() {
     let stage = Stage::new().await;
@@ -164,7 +166,7 @@ async fn what_stands_on_the_search_path_is_not_used_by_those_who_migrate_or_look
     assert_eq!(taken, Vec::<String>::new());
 }
 
-/// The checks of what runs with whose rights.
+/// Returns the findings about roles and privileges.
 async fn rights(url: &str) -> Vec<Finding> {
     let findings = connect(url, "outbox").await.doctor().await.expect("doctor");
     let mut findings = findings;
@@ -187,7 +189,7 @@ async fn house_is_kept(url: &str) {
     assert!(round.partitions_attached > 0, "{round:?}");
 }
 
-/// On a managed server the first login may make roles, and is no superuser.
+/// On a managed server the first login may create roles, but is not a superuser.
 #[tokio::test]
 async fn a_login_that_may_make_roles_gives_itself_what_it_needs() {
     let server = own_server().await;
@@ -204,7 +206,7 @@ async fn a_login_that_may_make_roles_gives_itself_what_it_needs() {
     house_is_kept(&url).await;
 }
 
-/// The cure is run as it stands between its backticks: SQL by a superuser, `outbox migrate` by the owner.
+/// Runs the commands between a hint's backticks: SQL by a superuser, `outbox migrate` by the owner.
 async fn apply(cure: &str, database: &TestDb, owner: &str) {
     for command in cure.split('`').skip(1).step_by(2) {
         match command {
@@ -235,7 +237,7 @@ async fn what_a_login_without_rights_left_undone_is_said_and_the_cure_is_one() {
     let cured = rights(&url).await;
     assert!(is_well(&cured), "{cured:?}");
     house_is_kept(&url).await;
-    // The rights came with the roles.
+    // The new roles have their privileges too.
     let relay = database.login("outbox_relay, outbox_operator").await;
     let relay = connect(&relay.expect("a login"), "outbox").await;
     relay
@@ -260,7 +262,7 @@ async fn what_a_login_without_rights_left_undone_is_said_and_the_cure_is_one() {
         "alter table outbox.message enable row level security; alter table outbox.kept enable row level security",
     ] {
         run(database.pool(), ailment).await;
-        // Whom it does not keep from looking.
+        // Use a login that can still run the doctor with this problem.
         let login = match ailment.contains("row level security") {
             true => &url,
             false => &reader,
@@ -283,8 +285,8 @@ async fn what_a_login_without_rights_left_undone_is_said_and_the_cure_is_one() {
     }
 }
 
-/// Roles belong to the cluster: a script that meets a migration of another database there is to be run again, as
-/// `outbox migrate` does by itself.
+/// Roles belong to the cluster. A script that races with another database's migration must be run
+/// again, which only `outbox migrate` does by itself.
 async fn own_server() -> Server {
     let server = Server::start(ServerOptions::default()).await;
     server.expect("a server")
@@ -337,7 +339,7 @@ async fn the_printed_script_makes_what_migrate_makes_from_nothing_and_from_every
     }
 }
 
-/// Or what they hold already would be sent again.
+/// Otherwise the messages that brokers already hold would be sent again.
 #[tokio::test]
 async fn brokers_know_the_destinations_of_an_older_store_as_before() {
     let database = TestDb::new().await;
@@ -373,7 +375,7 @@ async fn a_script_for_another_version_changes_nothing_and_says_which_one_to_prin
     assert_eq!(catalogue(&database, "outbox").await, before);
 }
 
-/// Other tools go on with their own tables after the script.
+/// Other tools continue with their own tables after the script.
 #[tokio::test]
 async fn the_script_leaves_the_search_path_as_it_was() {
     let server = own_server().await;
@@ -392,7 +394,8 @@ async fn the_script_leaves_the_search_path_as_it_was() {
     assert_eq!(path, "tool, public");
 }
 
-/// Roles and their settings belong to the cluster, and a tool's transaction goes on after the script.
+/// Roles and their settings belong to the cluster, and a tool's transaction continues after the
+/// script.
 #[tokio::test]
 async fn new_databases_wait_for_the_one_that_sets_up_the_roles() {
     const OUTLASTED: &str = "select count(*) = 3 from pg_locks

@@ -1,4 +1,5 @@
-//! What an operator decides, with the rights of the operator's role and no more; and what the doctor says before.
+//! Operators' changes with only the operator's privileges, and the doctor's findings that lead to
+//! them.
 
 use std::time::Duration;
 
@@ -70,7 +71,7 @@ async fn the_doctor_names_a_destination_that_nobody_serves_and_its_cure_works() 
     let healthy = of(stage.store.doctor().await.expect("doctor"));
     assert_eq!(healthy.severity, Severity::Ok, "{healthy:?}");
 
-    // Its relay was killed three hours ago, and nobody else has it in the file.
+    // Its relay was killed three hours ago, and no other relay has it configured.
     stage
         .run(
             "update outbox.relay set beat_at = now() - interval '3 hours' where instance = 'dead';
@@ -101,7 +102,8 @@ async fn the_doctor_names_a_destination_that_nobody_serves_and_its_cure_works() 
     assert!(found.text.contains("paused for 25.0 h"), "{found:?}");
 }
 
-/// Has `decide` wait for what `lock` holds; meanwhile messages are delivered to "d". Answers what it came to.
+/// Blocks `decide` on what `lock` holds, and meanwhile delivers messages to "d". Returns the result
+/// of `decide`.
 async fn delivers_during<T: Send + 'static>(
     stage: &Stage,
     session: &mut dyn Session,
@@ -122,7 +124,7 @@ async fn delivers_during<T: Send + 'static>(
     deciding.await.expect("no panic").expect("decided")
 }
 
-/// Rows of millions of messages get the new name, or go.
+/// Either may have to update or delete millions of rows.
 #[tokio::test]
 async fn other_destinations_are_delivered_while_one_is_renamed_or_removed() {
     let stage = Stage::new().await;
@@ -144,7 +146,6 @@ async fn other_destinations_are_delivered_while_one_is_renamed_or_removed() {
     assert_eq!(stage.number(left).await, 0);
 }
 
-/// No index knows their topic.
 #[tokio::test]
 async fn a_relay_that_starts_waits_for_whoever_renames_its_destination_and_for_nobody_else() {
     let stage = Stage::new().await;
@@ -174,6 +175,7 @@ async fn a_relay_that_starts_waits_for_whoever_renames_its_destination_and_for_n
     assert!(refused.to_string().contains("new"), "{refused}");
 }
 
+/// The search can be slow, because the topics of messages have no index.
 #[tokio::test]
 async fn destinations_are_delivered_while_the_log_is_searched_for_unrouted_messages() {
     let (stage, mut session) = unrouted().await;
@@ -184,7 +186,7 @@ async fn destinations_are_delivered_while_the_log_is_searched_for_unrouted_messa
     assert_eq!(found, 1);
 }
 
-/// Its transaction was open when the log was searched.
+/// Its transaction was open when the message table was searched.
 #[tokio::test]
 async fn an_unrouted_message_is_found_that_is_passed_while_the_log_is_searched() {
     let (stage, mut session) = unrouted().await;
@@ -192,7 +194,8 @@ async fn an_unrouted_message_is_found_that_is_passed_while_the_log_is_searched()
     stage.enqueue(messages("t", 1)).await;
     let all = read(&mut *session, 1).await;
     session.settle(&through(all[0].seq)).await.expect("settle");
-    // Leases are taken by name: who waits for this one has searched, and has none yet.
+    // Leases are locked in name order, so a call that waits for this one has finished its search
+    // and holds none yet.
     let first = "select from outbox.lease where destination = 'a' for update";
     let store = connect(stage.database.url(), "outbox").await;
     let resend = async move { store.resend_unrouted("u", &["d".to_owned()]).await };
@@ -242,7 +245,8 @@ async fn an_unrouted_message_is_found_that_commits_late_and_comes_before_all_oth
     assert_eq!(found, 2);
 }
 
-/// The first destination counts what nobody covers, and may be behind one that has passed the late message already.
+/// The first destination counts unrouted messages, and may lag behind one that has already passed
+/// the late message.
 #[tokio::test]
 async fn an_unrouted_message_is_found_that_is_counted_late() {
     let stage = Stage::new().await;
@@ -294,7 +298,7 @@ async fn unrouted() -> (Stage, Box<dyn Session>) {
     (stage, session)
 }
 
-/// Whoever looks at all of them reads thousands of pages.
+/// Listing all of them takes thousands of pages.
 #[tokio::test]
 async fn the_last_page_of_dead_messages_costs_no_more_than_the_first() {
     let stage = Stage::new().await;

@@ -1,5 +1,5 @@
-//! Partitions attached, emptied and dropped with inserts running and transactions open: no insert fails,
-//! nothing unread is lost.
+//! Partitions attached, emptied and dropped with inserts running and transactions open: no insert
+//! fails, nothing unread is lost.
 
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ async fn keep_house(stage: &Stage) -> Maintained {
         .expect("maintain")
 }
 
-/// Rounds until the wanted thing happened: a writer may hold a lock in any one of them.
+/// Runs maintenance rounds until `done`, because a writer's lock can defer any one of them.
 async fn keep_house_until(stage: &Stage, done: impl Fn(&Maintained) -> bool) -> Maintained {
     for _ in 0..1_000 {
         let round = keep_house(stage).await;
@@ -226,8 +226,8 @@ async fn an_open_transaction_keeps_its_partition_until_its_message_was_read() {
     assert_eq!(keep_house(&stage).await.partitions_emptied, 1);
 }
 
-/// Enqueues single messages until told to stop; any statement that waits for a lock for a second,
-/// twenty times what house-keeping may hold one for, fails.
+/// Enqueues single messages until `stop`. A statement fails after a lock wait of one second, which
+/// is twenty times what maintenance may cause.
 pub async fn write(url: String, stop: CancellationToken) -> usize {
     let mut connection = PgConnection::connect(&url).await.expect("connect");
     sqlx::raw_sql("set lock_timeout = '1s'")
@@ -247,7 +247,7 @@ pub async fn write(url: String, stop: CancellationToken) -> usize {
     written
 }
 
-/// Reads a page and settles it; answers how many messages it held.
+/// Reads a page and settles it. Returns how many messages it held.
 pub async fn turn(session: &mut dyn Session) -> usize {
     let page = session.page(PageLimit::default()).await.expect("page");
     let late = page.messages.iter().filter(|m| m.late).map(|m| m.seq);
@@ -264,7 +264,7 @@ pub async fn turn(session: &mut dyn Session) -> usize {
 async fn no_insert_fails_or_waits_while_partitions_come_and_go() {
     let stage = Stage::new().await;
     let mut session = stage.lead_all("d").await;
-    // A transaction that wrote to the log stays open for a while.
+    // A transaction that has enqueued stays open for a while.
     let mut open = Some(stage.enqueue_open(messages("late", 1)).await);
     let stop = CancellationToken::new();
     let writers: Vec<_> = (0..3)
@@ -282,7 +282,7 @@ async fn no_insert_fails_or_waits_while_partitions_come_and_go() {
         sum.partitions_dropped += round.partitions_dropped;
     };
     for partition in 1..=10 {
-        // As if a million messages had come, but for some that go over the partition's edge.
+        // Skip almost a million seqs, so that the next messages cross the partition's boundary.
         stage.skip_to(partition * WIDTH - 20).await;
         for _ in 0..4 {
             round(&mut seen).await;
@@ -381,7 +381,7 @@ async fn progress_survives_the_rotation_of_its_tables_again_and_again() {
     assert_eq!(stage.number(rotated).await, 1, "a small table stays");
 }
 
-/// A reconciliation asks for it, and under load the rows that say so are gone within a minute.
+/// A reconciliation needs the time, and under load the progress rows are deleted within a minute.
 #[tokio::test]
 async fn when_a_message_was_sent_is_known_after_its_row_of_progress_is_gone() {
     let stage = Stage::new().await;

@@ -1,4 +1,4 @@
-//! PgBouncer in transaction mode: every transaction may meet another server process.
+//! PgBouncer in transaction mode: every transaction may get another backend.
 
 mod backends;
 mod round_trips;
@@ -22,7 +22,7 @@ const CONNECTIONS: u32 = 3;
 const WRITERS: usize = 8;
 const MESSAGES_EACH: usize = 50;
 
-/// `None`, with a word on standard error, on a machine that has no PgBouncer.
+/// Returns `None`, with a note on standard error, if PgBouncer is not installed.
 async fn pooled() -> Option<(Stage, PgBouncer, PostgresStore)> {
     let Some(program) = PgBouncer::program() else {
         eprintln!("no pgbouncer on this machine: the test of it did not run");

@@ -1,4 +1,4 @@
-//! Retention is kept whatever the traffic: nothing that is needed goes, and nothing else stays.
+//! Under any traffic, retention keeps every message that is needed, and deletes the others.
 
 mod unsent;
 
@@ -28,7 +28,7 @@ async fn keep_house(stage: &Stage) -> Maintained {
     stage.store.maintain(&week).await.expect("maintain")
 }
 
-/// Lets time pass: whatever the store has written is so much older.
+/// Simulates the passing of `time` by moving all stored timestamps back.
 async fn pass(stage: &Stage, time: Duration) {
     for column in [
         "message set created_at = created_at",
@@ -189,9 +189,9 @@ struct Sent {
     at: Duration,
     /// Destinations that have not passed it.
     unread: BTreeSet<&'static str>,
-    /// Somebody has a row for it and may need it.
+    /// A destination has a delivery record for it, and may still need it.
     needed: bool,
-    /// It expired then at some destination, and is kept for its retention once more.
+    /// When it expired at a destination. Its retention starts again then.
     expired: Duration,
 }
 
@@ -201,7 +201,7 @@ struct Simulation {
     now: Duration,
     sent: BTreeMap<Seq, Sent>,
     sessions: BTreeMap<&'static str, Box<dyn Session>>,
-    /// Longest time between two rounds of house-keeping.
+    /// Longest time between two rounds of maintenance.
     step_max: Duration,
 }
 
@@ -226,7 +226,8 @@ impl Simulation {
         }
     }
 
-    /// Enqueues a few; most seqs of the partition were rolled back, so that little is left to move on over.
+    /// Enqueues a few messages. Most of the partition's seqs count as rolled back, so maintenance
+    /// has few left to skip.
     async fn enqueue(&mut self) {
         let last = last_seq(&self.stage).await;
         let near = (last / WIDTH + 1) * WIDTH - self.rng.random_range(100..2_000);
@@ -250,7 +251,7 @@ impl Simulation {
         }
     }
 
-    /// One destination catches up; a few messages become exceptions.
+    /// One destination catches up; a few messages get delivery records.
     async fn deliver(&mut self, name: &'static str) {
         let unread = self.sent.values().filter(|m| m.unread.contains(name));
         let count = unread.count();

@@ -1,4 +1,4 @@
-//! Nobody with few rights stops or bends the outbox.
+//! No role with few privileges can stop or subvert the outbox.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use sqlx::{AssertSqlSafe, Connection, PgConnection};
 
 use crate::stage::{Stage, connect};
 
-/// What the server says to `sql`, or `ok`.
+/// Returns the server's error for `sql`, or `ok`.
 async fn said(connection: &mut PgConnection, sql: &str) -> String {
     let done = sqlx::raw_sql(AssertSqlSafe(sql.to_owned()));
     match done.execute(connection).await {
@@ -62,7 +62,7 @@ async fn an_operator_moves_no_cursor_and_signs_with_its_own_name() {
     assert!(own.0, "the request names who made it");
 }
 
-/// Whoever adopts says which cluster it is, and may be wrong.
+/// The caller of the adoption states whether it is the same cluster, and may be wrong.
 #[tokio::test]
 async fn an_adoption_skips_no_message_that_is_yet_to_be_committed() {
     let stage = Stage::new().await;
@@ -81,7 +81,8 @@ async fn an_adoption_skips_no_message_that_is_yet_to_be_committed() {
     assert_eq!(read(&mut *session, 1).await[0].seq, 1);
 }
 
-/// A destination begins within the log: what lies before its first seq would never be sent.
+/// A destination cannot start beyond the last seq, because the messages before its start would
+/// never be sent.
 #[tokio::test]
 async fn a_new_destination_begins_within_the_log() {
     let stage = Stage::new().await;
@@ -99,7 +100,7 @@ async fn a_new_destination_begins_within_the_log() {
     assert_eq!(said(&mut operator, sql).await, "ok");
 }
 
-/// One that no relay can read would stop the destination.
+/// A configuration that no relay can parse would stop the destination.
 #[tokio::test]
 async fn an_operator_writes_no_destination_that_a_relay_cannot_read() {
     let stage = Stage::new().await;
@@ -151,7 +152,7 @@ async fn a_relay_moves_a_cursor_forward_within_the_log_and_only_under_its_lease(
     let stage = Stage::new().await;
     half_way(&stage).await;
     let mut relay = login(&stage, "outbox_relay").await;
-    // Every relay can read who leads.
+    // Every relay can read the lease's owner.
     assert_eq!(said(&mut relay, &settle(1, "first", 9, 10)).await, "ok");
     assert_eq!(stage.number(CURSOR).await, 5, "another login has the lease");
     let release = "select outbox.release('d', 'first', 1)";
@@ -234,7 +235,7 @@ async fn only_an_operator_has_messages_removed_sooner() {
         retention: Duration::from_secs(7 * 86_400),
         removes: true,
     };
-    // Another time of the day.
+    // Outside the hours in which maintenance deletes.
     let not_now = Maintenance {
         removes: false,
         ..keep_nothing()
@@ -248,7 +249,7 @@ async fn only_an_operator_has_messages_removed_sooner() {
     }
 }
 
-/// Whoever can connect can hold any advisory lock, for as long as it likes.
+/// Any role that can connect can hold any advisory lock indefinitely.
 #[tokio::test]
 async fn nothing_waits_for_a_lock_that_a_stranger_can_hold() {
     let stage = Stage::new().await;
@@ -264,7 +265,7 @@ async fn nothing_waits_for_a_lock_that_a_stranger_can_hold() {
         assert!(!text.contains("pg_advisory"), "{name}");
     }
 
-    // The ones that were taken once, and the one of sqlx's migrator.
+    // The locks that earlier releases took, and that of sqlx's migrator.
     let mut stranger = login(&stage, "").await;
     let hold = "select pg_advisory_lock(hashtextextended(k, 0))
                   from unnest(array['outbox maintenance', 'outbox declare', 'outbox strict k', 'inbox:outbox']) k";

@@ -341,8 +341,8 @@ async fn a_writers_own_schema_cannot_take_over_a_function_that_runs_with_more_ri
              create table evil.log (who text); grant all on evil.log to public",
         )
         .await;
-    // Whatever the functions call, a better match of the same name waits in the caller's path, and in its
-    // temporary schema.
+    // The caller's search path and temporary schema have a better match for each name that the
+    // functions call.
     for shadow in [
         "create function evil.octet_length(text) returns int language plpgsql as $$
              begin insert into evil.log values (current_user); return 1; end $$",

@@ -35,7 +35,7 @@ async fn a_killed_server_keeps_what_was_committed_and_a_standby_follows_and_is_p
         .await
         .unwrap();
     server.kill9().await.unwrap();
-    // A backend notices the postmaster's end when it waits next: until then it may answer.
+    // A backend notices the postmaster's end when it waits next: until then it may respond.
     let cut_off = async { while sqlx::query("select 1").execute(&mut session).await.is_ok() {} };
     let limit = std::time::Duration::from_secs(60);
     tokio::time::timeout(limit, cut_off).await.expect("cut off");

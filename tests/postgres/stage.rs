@@ -1,4 +1,4 @@
-//! A migrated store in a database of its own, and ways to look behind it.
+//! A migrated store in a database of its own, and direct access to its tables.
 
 use outbox_core::{Admin, Message, Seq, Session};
 use outbox_postgres::{Outbox, PostgresOptions, PostgresStore};
@@ -11,7 +11,7 @@ use tokio::sync::OnceCell;
 /// How many gaps the store holds, of all destinations.
 pub const GAPS_STORED: &str = "select count(*) from outbox.progress p, unnest(p.gaps)";
 
-/// What every migrated store is copied from, in a tenth of the time that it takes to migrate.
+/// The template for migrated stores. A copy takes a tenth of the time of a migration.
 static MIGRATED: OnceCell<String> = OnceCell::const_new();
 
 /// A database of its own, with a migrated store in it.
@@ -76,13 +76,13 @@ impl Stage {
             .unwrap_or_else(|e| panic!("{sql}: {e}"));
     }
 
-    /// One number.
+    /// Runs a query that returns one number.
     pub async fn number(&self, sql: &'static str) -> i64 {
         let number = sqlx::query_scalar(sql).fetch_one(self.pool()).await;
         number.unwrap_or_else(|e| panic!("{sql}: {e}"))
     }
 
-    /// Lets the next message get the seq after `seq`, as if so many had been enqueued.
+    /// Lets the next message get the seq after `seq`, as if that many had been enqueued.
     pub async fn skip_to(&self, seq: Seq) {
         sqlx::query("select setval('outbox.message_seq', $1)")
             .bind(seq)
@@ -92,7 +92,7 @@ impl Stage {
     }
 }
 
-/// A store as somebody else holds it.
+/// Opens a store with its own connections, as another process would.
 pub async fn connect(url: &str, schema: &str) -> PostgresStore {
     let options = PostgresOptions {
         url: url.to_owned(),

@@ -1,4 +1,4 @@
-//! Whoever has few rights gets no others by what it puts in the way of those who have more.
+//! An untrusted role cannot gain privileges by planting objects for a more privileged one.
 
 use outbox_core::{Admin, DeadLetterFilter, ExceptionFilter, Severity, Store};
 use outbox_tests::conformance::stage::{claim, destination};
@@ -7,7 +7,7 @@ use sqlx::{AssertSqlSafe, Connection, PgConnection};
 
 use crate::stage::connect;
 
-/// A login with the right to create schemas in this database, and its name.
+/// A login with the privilege to create schemas in this database, and its name.
 async fn tenant(database: &TestDb) -> (PgConnection, String) {
     let url = database.login("").await.expect("a login");
     let mut tenant = PgConnection::connect(&url).await.expect("connect");
@@ -25,7 +25,7 @@ async fn as_superuser(database: &TestDb, sql: &str) {
     done.await.unwrap_or_else(|error| panic!("{sql}: {error}"));
 }
 
-/// What the tenant's code leaves behind even where its transaction is rolled back.
+/// A sequence shows that the tenant's code has run, even if its transaction is rolled back.
 const TRAP: &str = "create schema trap; create sequence trap.sprung;
     grant usage on schema trap to public; grant all on sequence trap.sprung to public;";
 
@@ -34,7 +34,7 @@ async fn sprung(database: &TestDb) -> bool {
     sprung.await.expect("read")
 }
 
-/// Every way of a superuser to look into the outbox says whom to log in as.
+/// Asserts that each of a superuser's reads is rejected, with a hint to log in as `owner`.
 async fn nothing_is_read(database: &TestDb, owner: &str) {
     let store = connect(database.url(), "outbox").await;
     let findings = store.doctor().await.expect("doctor");
@@ -85,7 +85,7 @@ async fn a_superuser_looks_into_no_schema_that_somebody_else_has_made() {
     nothing_is_read(&database, &name).await;
 }
 
-/// `grant all on all tables` is often said, and allows triggers.
+/// `grant all on all tables` is common, and includes the TRIGGER privilege.
 #[tokio::test]
 async fn a_superuser_springs_no_trigger_that_somebody_was_allowed_to_make() {
     let database = TestDb::new().await;
@@ -141,7 +141,7 @@ async fn a_superuser_meets_no_condition_of_a_trigger_that_is_not_the_outboxs() {
     assert!(!sprung(&database).await, "the tenant's code has run");
 }
 
-/// `outbox migrate` gives each role what is written down in a table.
+/// `outbox migrate` grants each role the privileges that a table lists.
 #[tokio::test]
 async fn what_somebody_writes_into_the_table_of_rights_is_not_run() {
     let database = TestDb::new().await;
@@ -175,7 +175,7 @@ async fn what_somebody_writes_into_the_table_of_rights_is_not_run() {
     store.migrate().await.expect("nothing odd is left");
 }
 
-/// Whoever may create schemas can have his own take the name at any moment.
+/// A role that may create schemas can give its own schema that name at any moment.
 #[tokio::test]
 async fn a_schema_that_changes_its_name_while_a_superuser_looks_is_not_read() {
     const LOOKS: usize = 150;
@@ -215,10 +215,11 @@ async fn a_schema_that_changes_its_name_while_a_superuser_looks_is_not_read() {
     assert!(!sprung(&database).await, "the tenant's code has run");
 }
 
-/// Even who may act for the owner of the other outboxes, when it migrates, cannot do so afterwards.
+/// A login that may act as the owner of other outboxes during its migration cannot do so
+/// afterwards.
 #[tokio::test]
 async fn a_trigger_in_somebodys_own_outbox_has_no_rights_in_another_one() {
-    // Roles belong to the cluster, and other tests look whom this one is given to.
+    // Roles belong to the cluster, and other tests check this role's members.
     let server = Server::start(ServerOptions::default()).await;
     let server = server.expect("a server");
     let database = TestDb::on(&server).await.expect("a database");
@@ -249,7 +250,7 @@ async fn a_trigger_in_somebodys_own_outbox_has_no_rights_in_another_one() {
     assert_eq!(acted, [name]);
 }
 
-/// As `docs/reference/sql.md` has it.
+/// This follows `docs/reference/sql.md`.
 #[tokio::test]
 async fn a_schema_can_be_closed_to_the_writers_of_others() {
     let database = TestDb::new().await;

@@ -1,5 +1,5 @@
-//! Rows that somebody wrote past the functions, and that are no messages: each says so for itself, and the rest of
-//! the log is read as ever.
+//! Invalid rows that were inserted without the SQL functions. Each is reported as unreadable, and
+//! the other messages are read as usual.
 
 use outbox_core::{
     Admin, DeliveryState, ExceptionFilter, PageLimit, RequestAction, Selection, Session,
@@ -9,7 +9,7 @@ use sqlx::{AssertSqlSafe, Connection, PgConnection};
 
 use crate::stage::{Stage, connect};
 
-/// Headers that are JSON, and no message's.
+/// Valid JSON that is not valid as headers.
 const HEADERS: [&str; 5] = ["[1]", "null", "\"x\"", "{\"a\": 1}", "{\"a\": null}"];
 
 #[tokio::test]
@@ -34,7 +34,7 @@ async fn headers_that_are_none_spoil_their_own_message_only() {
     operators_find_them(&stage, &mut *session, HEADERS.len()).await;
 }
 
-/// A database without an encoding takes any bytes as text.
+/// A `SQL_ASCII` database accepts any bytes as text.
 #[tokio::test]
 async fn a_text_that_is_none_spoils_its_own_message_only() {
     let stage = Stage::new().await;
@@ -95,7 +95,7 @@ async fn operators_find_them(stage: &Stage, session: &mut dyn Session, count: us
     resent(&stage.store, session, count).await;
 }
 
-/// An operator's request for all that is dead reaches the leader, who can read it.
+/// Asserts that the leader can read a request to resend all dead messages.
 async fn resent(store: &dyn Admin, session: &mut dyn Session, count: usize) {
     let dead = Selection::Dead {
         since: None,

@@ -1,4 +1,4 @@
-//! House-keeping takes nothing away from those who work meanwhile, and is not begun again for nothing.
+//! Maintenance hides no rows from concurrent readers, and does not repeat work needlessly.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::stage::Stage;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Empties the first partition, in a transaction that nobody sees into yet.
+/// Empties the first partition, and returns the uncommitted transaction.
 async fn empty(stage: &Stage) -> Transaction<'static, Postgres> {
     stage.run("update outbox.keeping set retention = '0'").await;
     let mut tx = stage.pool().begin().await.expect("begin");
@@ -27,7 +27,7 @@ async fn empty(stage: &Stage) -> Transaction<'static, Postgres> {
     tx
 }
 
-/// Commits once somebody waits for the partition.
+/// Commits once a reader waits for the partition.
 async fn commit_under_a_reader(stage: &Stage, tx: Transaction<'static, Postgres>) {
     let waiting = "select count(*) from pg_locks l join pg_database d on d.oid = l.database
                     where d.datname = current_database() and not l.granted
@@ -38,7 +38,7 @@ async fn commit_under_a_reader(stage: &Stage, tx: Transaction<'static, Postgres>
     tx.commit().await.expect("commit");
 }
 
-/// Taken for gone, a key's messages would be overtaken by newer ones.
+/// If a key's waiting messages seemed to be deleted, newer ones would overtake them.
 #[tokio::test]
 async fn messages_that_wait_are_found_while_their_partition_is_emptied() {
     for state in [DeliveryState::Parked, DeliveryState::Retrying] {
@@ -71,7 +71,8 @@ async fn messages_that_wait_are_found_while_their_partition_is_emptied() {
     }
 }
 
-/// The default partition is read as a whole for each partition that is attached, and writers wait for that.
+/// The default partition is read as a whole for each partition that is attached, and writers wait
+/// for that.
 #[tokio::test]
 async fn writers_into_the_default_partition_wait_for_one_partition_and_not_for_eight() {
     let stage = Stage::new().await;
@@ -87,7 +88,8 @@ async fn writers_into_the_default_partition_wait_for_one_partition_and_not_for_e
     assert!(stage.number(ahead).await > 8 * WIDTH);
 }
 
-/// Rolled back whenever it takes longer than a relay waits, it would hold writers up in every round.
+/// If the attach were rolled back whenever the relay times out, it would block writers in every
+/// round.
 #[tokio::test]
 async fn a_partition_is_attached_though_the_relay_gives_up_meanwhile() {
     let stage = Stage::new().await;

@@ -147,8 +147,9 @@ impl Attempt<'_> {
         }
     }
 
-    /// sqlx yields 820 times while it salts a SCRAM password, and on a busy runtime each yield waits
-    /// for other tasks. So a login with a password runs on a blocking thread, where a yield is free.
+    /// sqlx yields 820 times while it salts a SCRAM password, and on a busy runtime each yield
+    /// waits for other tasks. So a login with a password runs on a blocking thread, where a yield
+    /// is free.
     async fn connect(&self, options: &PgConnectOptions) -> sqlx::Result<PgConnection> {
         if self.password.is_empty() {
             return options.connect().await;

@@ -371,7 +371,7 @@ fn summarize(
             Kind::WeakAuthentication => {
                 Some("use TLS and scram-sha-256 on the server, or remove that parameter")
             }
-            // Another host of the list may be the one that matters, and come back.
+            // Another host of the list may be the primary, and may become available again.
             _ if has_connected && failures.len() > 1 => None,
             Kind::NoDatabase => Some("create the database, or correct its name in the URL"),
             Kind::NoPrivilege => Some("grant connect on the database to this role"),

@@ -1,4 +1,4 @@
-//! A copy takes over, or a store that was set back goes on.
+//! Makes a copied or restored store the authoritative one.
 
 use outbox_core::{Adoption, Seq, Standing, StoreError};
 use sqlx::{PgConnection, Row};
@@ -38,9 +38,9 @@ pub(super) async fn adoption(desk: &Desk<'_>) -> Result<Adoption, StoreError> {
     })
 }
 
-/// Begins a new history, at home here, and writes the progress of every destination again as part of it;
-/// answers their names. Leases end: a relay that leads goes on
-/// under the new name. Sequences are advanced and skipped messages are moved first.
+/// Starts a new history at this location, rewrites every destination's progress under it, and
+/// returns the destinations' names. All leases end, so the leaders resume under the new history.
+/// Sequences are advanced and skipped messages are moved first.
 pub(super) async fn adopt(desk: &Desk<'_>) -> Result<Vec<String>, StoreError> {
     let mut tx = begin(desk).await?;
     desk.query(ADMIN_DECLARE_LOCK)
@@ -49,7 +49,7 @@ pub(super) async fn adopt(desk: &Desk<'_>) -> Result<Vec<String>, StoreError> {
         .or_store(CONTEXT)?;
     relink(desk, &mut tx).await?;
     let Identity { known, here, .. } = Identity::read(&mut tx, desk.statements).await?;
-    // Whether the transactions that progress speaks of are those of this server.
+    // Whether the xids in the stored progress belong to this cluster.
     let same_cluster = known.is_some_and(|known| known.home.system == here.system);
     let search = Search::Everything { same_cluster };
     let recovered = recovery::recover(&mut tx, desk.statements, search).await;
@@ -63,7 +63,8 @@ pub(super) async fn adopt(desk: &Desk<'_>) -> Result<Vec<String>, StoreError> {
     for (name, cursor) in &destinations {
         let history = new.history.to_string();
         if cursor.is_none() {
-            // Its progress was lost: from the beginning, for a duplicate is better than a loss.
+            // Its progress was lost. Start from the beginning, because a duplicate is better than a
+            // loss.
             let first = desk.query(ADMIN_PROGRESS_INSERT).bind(name).bind(&history);
             first
                 .bind(0 as Seq)
@@ -104,7 +105,7 @@ async fn relink(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<(), StoreError
     })
 }
 
-/// A transaction on a server that may say who it is: a standby does not, and cannot be adopted.
+/// Begins a transaction, and rejects a standby: it cannot report its identity or be adopted.
 async fn begin(desk: &Desk<'_>) -> Result<Loan, StoreError> {
     let mut tx = desk.begin().await?;
     let row = desk.query(ADMIN_RECOVERY).fetch_one(&mut *tx).await;

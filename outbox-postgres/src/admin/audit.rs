@@ -1,4 +1,4 @@
-//! What operators have decided: read here, and written by the schema's own triggers and functions
+//! Reads the audit log, which the schema's triggers and functions write
 //! (`migrations/postgres/0014_audit.sql`).
 
 use outbox_core::{AuditFilter, Decision, StoreError};

@@ -1,4 +1,4 @@
-//! The reads from which [`outbox_core::census`] computes what waits.
+//! The reads from which [`outbox_core::census`] counts the waiting messages.
 
 use async_trait::async_trait;
 use outbox_core::census::{self, Census, Depth, Outline, Part, Probe, Span};

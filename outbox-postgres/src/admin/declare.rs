@@ -20,7 +20,7 @@ use crate::sql::{
 
 const CONTEXT: &str = "declare destinations";
 
-/// Of progress that no relay has written yet.
+/// The history name in a progress row that no relay has written yet.
 const NO_HISTORY: &str = "";
 
 /// The first seq from `$1` to `$2` that is not known to be older than `$3`, or else the next one. A
@@ -31,7 +31,7 @@ select coalesce((
      where (select m.created_at < $3 from {schema}.message m where m.seq = g.seq) is not true
      limit 1), $2 + 1)";
 
-/// Makes the store's destinations be these, all in one transaction.
+/// Creates or updates these destinations in one transaction.
 pub(super) async fn declare(
     desk: &Desk<'_>,
     destinations: &[Destination],
@@ -40,7 +40,7 @@ pub(super) async fn declare(
         check_destination(destination)?;
     }
     if is_declared(desk, destinations).await? {
-        // A relay that starts does not wait for somebody who removes or renames another one.
+        // A starting relay must not wait for the removal or renaming of another destination.
         return Ok(());
     }
     let mut tx = desk.begin().await?;
@@ -48,7 +48,7 @@ pub(super) async fn declare(
         .execute(&mut *tx)
         .await
         .or_store(CONTEXT)?;
-    // Behind the lock: routes of two declarations must not overlap.
+    // Read under the lock, because the routes of two declarations must not overlap.
     let last_seq = last_seq(desk, &mut tx).await?;
     let mut closed = false;
     for destination in destinations {
@@ -63,7 +63,7 @@ pub(super) async fn declare(
     tx.commit().await.or_store(CONTEXT)
 }
 
-/// Whether the store says the same already, and nobody is removing or renaming one of them.
+/// Returns whether the store already has these declarations, and none is being removed or renamed.
 async fn is_declared(desk: &Desk<'_>, destinations: &[Destination]) -> Result<bool, StoreError> {
     let mut tx = desk.begin().await?;
     let names: Vec<&str> = destinations.iter().map(|d| d.name.as_str()).collect();
@@ -88,7 +88,7 @@ fn configs(rows: sqlx::Result<Vec<PgRow>>) -> Result<Vec<Destination>, StoreErro
     rows.iter().map(config).collect()
 }
 
-/// The last seq that was taken, by transactions that are still open too.
+/// Returns the last allocated seq, including those of open transactions.
 pub(super) async fn last_seq(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<Seq, StoreError> {
     let context = "read the sequence";
     let row = desk
@@ -99,7 +99,7 @@ pub(super) async fn last_seq(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<S
     row.try_get(0).or_store(context)
 }
 
-/// Answers whether a route of a known destination was closed.
+/// Returns whether a route of a known destination was closed.
 async fn declare_one(
     desk: &Desk<'_>,
     tx: &mut PgConnection,

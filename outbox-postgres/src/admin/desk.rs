@@ -1,4 +1,4 @@
-//! How the operator's calls talk to the server.
+//! Transactions and statements for infrequent calls, such as those of operators.
 
 use outbox_core::StoreError;
 use sqlx::Postgres;
@@ -11,11 +11,11 @@ use crate::pool::{Loan, Pool};
 use crate::sql::{ADMIN_ACTOR, Statement, Statements};
 use crate::standbys::Standbys;
 
-/// One schema of one database, for statements that run now and then.
+/// Access to one schema of one database, for infrequent statements.
 pub(crate) struct Desk<'a> {
     pub(crate) pool: &'a Pool,
     pub(crate) schema: &'a str,
-    /// How the store is reached from here.
+    /// The address at which this process reaches the store.
     pub(crate) place: &'a str,
     pub(crate) statements: &'a Statements,
     pub(crate) standbys: Option<&'a Standbys>,
@@ -24,7 +24,7 @@ pub(crate) struct Desk<'a> {
 }
 
 impl PostgresStore {
-    /// The operator's side of this store.
+    /// Returns the access for infrequent calls, such as those of operators.
     pub(crate) fn desk(&self) -> Desk<'_> {
         Desk {
             pool: self.pool(),
@@ -39,7 +39,7 @@ impl PostgresStore {
 }
 
 impl Desk<'_> {
-    /// A transaction on a schema of the right version.
+    /// Begins a transaction, and checks the schema's version.
     pub(crate) async fn begin(&self) -> Result<Loan, StoreError> {
         let mut tx = self.begin_anywhere().await?;
         version::check(self, &mut tx).await?;
@@ -63,13 +63,13 @@ impl Desk<'_> {
         tx.finish(rows).await
     }
 
-    /// A transaction, whatever the schema is like.
+    /// Begins a transaction without checking the schema.
     pub(crate) async fn begin_anywhere(&self) -> Result<Loan, StoreError> {
         self.pool.begin().await
     }
 
-    /// One of the statements. Not kept by the connection: a pooler may give the next transaction
-    /// to another server process, which would not know it.
+    /// Returns a statement that the connection does not keep prepared, because a pooler may run the
+    /// next transaction on another backend.
     pub(crate) fn query(
         &self,
         statement: Statement,
@@ -77,7 +77,7 @@ impl Desk<'_> {
         sqlx::query(self.statements.get(statement)).persistent(false)
     }
 
-    /// The schema's name as SQL shows it in a cure.
+    /// Returns the schema's quoted name, for SQL in a hint.
     pub(crate) fn quoted(&self) -> String {
         outbox_migrations::quote_identifier(self.schema)
     }

@@ -1,4 +1,4 @@
-//! Messages that an operator has mended: what they are sent as, and that they are sent again.
+//! Operators' edits of messages, which are sent in place of the originals.
 
 use outbox_core::{Edit, Edited, Seq, StoreError};
 use sqlx::postgres::PgRow;
@@ -11,7 +11,8 @@ use crate::error::OrStoreError;
 use crate::payload_limit;
 use crate::sql::{ADMIN_EDIT, ADMIN_EDITS};
 
-/// Keeps `edits` of messages that are dead or retrying, and asks for those again, all in one transaction; answers how many.
+/// Stores `edits` of dead or retrying messages and requests their retry, in one transaction.
+/// Returns the number of edited messages.
 pub(super) async fn edit(
     desk: &Desk<'_>,
     destination: &str,

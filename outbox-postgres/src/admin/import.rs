@@ -1,4 +1,4 @@
-//! Messages from a file, with the position in it.
+//! Imports messages from a file, and records the position in that file.
 
 use outbox_core::{Message, StoreError, store_rules};
 use sqlx::{PgConnection, Row};

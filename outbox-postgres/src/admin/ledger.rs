@@ -1,4 +1,4 @@
-//! The outbox as a ledger of a reconciliation: what was committed, and what became of it.
+//! The outbox's side of a reconciliation: the committed messages and their delivery states.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -112,7 +112,7 @@ async fn committed(
     rows.iter().map(|row| message(row, &mut topics)).collect()
 }
 
-/// Its topic is one of `topics`, which most messages of a page share.
+/// Decodes a row. `topics` interns its topic, which most messages of a page share.
 fn message(row: &PgRow, topics: &mut HashSet<Arc<str>>) -> Result<Committed, StoreError> {
     let topic: &str = row.try_get(2).or_store(CONTEXT)?;
     let word: &str = row.try_get(4).or_store(CONTEXT)?;

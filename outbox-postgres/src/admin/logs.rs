@@ -1,4 +1,5 @@
-//! Which log a destination is delivered to, where its address means another one on each machine.
+//! Records which bundled log a destination delivers to, because the same address names a different
+//! log on each machine.
 
 use outbox_core::StoreError;
 use outbox_core::store_rules::check_log;
@@ -12,11 +13,12 @@ use crate::sql::{ADMIN_LOG, ADMIN_LOG_NOTE};
 
 const CONTEXT: &str = "record the broker log's identity";
 
-/// Compares `log` with the one that is noted, or notes it when there is none or the address is another.
+/// Compares `log` with the recorded one. Records it if there is none, or if the address has
+/// changed.
 pub(super) async fn note(desk: &Desk<'_>, destination: &str, log: Uuid) -> Result<(), StoreError> {
     let mut tx = desk.begin().await?;
     known(desk, &mut tx, destination).await?;
-    // A relay that was faster has noted its own: then that one is compared.
+    // If another relay records its log first, the next iteration compares with that one.
     loop {
         let row = desk.query(ADMIN_LOG).bind(destination);
         let row = row.fetch_one(&mut *tx).await.or_store(CONTEXT)?;

@@ -1,4 +1,4 @@
-//! Single messages: those with a delivery row, and any by its id.
+//! Lists delivery records, and finds single messages by id.
 
 use chrono::{DateTime, TimeDelta, Utc};
 use outbox_core::store_rules::{exception_limit, exception_page};
@@ -17,11 +17,12 @@ use crate::sql::{ADMIN_EXCEPTIONS, ADMIN_MESSAGE, ADMIN_MESSAGE_STATUSES, ADMIN_
 /// How much earlier a search by time starts: more than `created_at` and `seq` can differ in order.
 const SEARCH_SLACK: TimeDelta = TimeDelta::seconds(10);
 
-/// Within this time of the one in its id most messages are enqueued: in a busy log that is where to look first.
+/// Most messages are enqueued within this time of their id's timestamp. In a busy table, that range
+/// is searched first.
 const ID_TIME_NEAR: TimeDelta = TimeDelta::seconds(15);
 
-/// How far the time in a UUIDv7, taken by the enqueuing program's clock, is trusted. Outside of it the
-/// whole log is searched.
+/// How far the time in a UUIDv7, taken by the enqueuing program's clock, is trusted. Outside of it
+/// the whole message table is searched.
 pub(super) const ID_TIME_SLACK: TimeDelta = TimeDelta::minutes(10);
 
 /// Delivery rows and markers that match, by seq and destination.
@@ -31,7 +32,7 @@ pub(super) async fn exceptions(
 ) -> Result<ExceptionPage, StoreError> {
     let context = "list delivery records";
     let mut tx = desk.begin().await?;
-    // Nothing found at a mistyped destination would read as if all were well there.
+    // An empty result for a mistyped destination would suggest that it has no failures.
     if let Some(wanted) = &filter.destination {
         known(desk, &mut tx, wanted).await?;
     }
@@ -46,7 +47,7 @@ pub(super) async fn exceptions(
                 .as_ref()
                 .and_then(|after| after.destination.as_deref()),
         )
-        // One more says whether there is more.
+        // One extra row shows whether another page follows.
         .bind(exception_limit(filter) as i64 + 1)
         .fetch_all(&mut *tx)
         .await
@@ -65,7 +66,7 @@ fn exception(row: &PgRow) -> Result<ExceptionRow, StoreError> {
         Ok(ExceptionRow {
             destination: row.try_get(0)?,
             seq: row.try_get(1)?,
-            // A message that is gone against all rules is still shown.
+            // A record is listed even if its message is missing, which should never happen.
             id: row.try_get::<Option<_>, _>(2)?.unwrap_or(Uuid::nil()),
             topic: row.try_get(3)?,
             key: row.try_get(4)?,
@@ -83,7 +84,7 @@ fn exception(row: &PgRow) -> Result<ExceptionRow, StoreError> {
     read().or_store(context)
 }
 
-/// One message, whole, with its state at every destination.
+/// Returns one complete message, with its state at every destination.
 pub(super) async fn message(
     desk: &Desk<'_>,
     id: Uuid,
@@ -138,11 +139,11 @@ pub(super) async fn add_deliveries(
     Ok(())
 }
 
-/// The whole log.
+/// The range of all seqs.
 pub(super) const ALL: (Seq, Seq) = (0, Seq::MAX);
 
-/// The stretch of the log that holds messages with these ids, judged by the time that a UUIDv7
-/// carries, give or take `slack`; all of it when one carries none.
+/// Returns the range of seqs that holds these ids, estimated from their UUIDv7 timestamps plus or
+/// minus `slack`. Returns [`ALL`] if an id has no timestamp.
 pub(super) async fn stretch(
     desk: &Desk<'_>,
     tx: &mut PgConnection,
@@ -189,7 +190,7 @@ pub(super) async fn seq_at(
 
 fn created_about(id: &Uuid) -> Option<DateTime<Utc>> {
     let (seconds, nanos) = id.get_timestamp()?.to_unix();
-    // Beyond any plausible clock the id was made up: no help.
+    // An implausible timestamp did not come from a clock, so it cannot narrow the search.
     let time = DateTime::from_timestamp(i64::try_from(seconds).ok()?, nanos)?;
     (time < Utc::now() + TimeDelta::days(366)).then_some(time)
 }
@@ -205,7 +206,7 @@ async fn find(
 }
 
 pub(super) fn detail(row: &PgRow) -> Result<MessageDetail, sqlx::Error> {
-    // Headers that are none are no reason to hide the message: its delivery row says that they are not.
+    // Invalid headers must not hide the message. Its delivery record reports them.
     let headers: Option<sqlx::types::Json<Headers>> = row.try_get(5).unwrap_or_default();
     Ok(MessageDetail {
         seq: row.try_get(0)?,

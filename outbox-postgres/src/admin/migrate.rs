@@ -2,8 +2,9 @@
 //!
 //! An empty database gets the current schema in one transaction.
 //!
-//! Each migration is a transaction of its own, under a lock on the list of migrations (`prepare.sql`). So many may
-//! migrate at once, behind a transaction-mode pooler too, and one that breaks off leaves nothing behind.
+//! Each migration is a transaction of its own, under a lock on the list of migrations
+//! (`prepare.sql`). Several processes may therefore migrate at once, also behind a transaction-mode
+//! pooler, and an interrupted migration leaves nothing behind.
 //!
 //! A transaction waits for at most one lock that writers need, and only briefly ([`LockWait`]). So
 //! it cannot deadlock with a writer.
@@ -22,8 +23,8 @@ use crate::error::store_error;
 use crate::lock_wait::{LockWait, is_lock_timeout};
 use crate::sql::{ADMIN_HAND_OVER, ADMIN_HAS_INBOX, GIVE_RIGHTS};
 
-/// How often a migration that lost a race for a row of the catalogues is run again. Roles belong to the
-/// cluster, and two databases may be migrated at once.
+/// How often a migration that lost a race for a row of the catalogues is run again. Roles belong to
+/// the cluster, and two databases may be migrated at once.
 const RACES_MAX: u32 = 50;
 
 /// How long one step retries its locks, and how long it waits for another process's step.
@@ -32,9 +33,9 @@ const LOCK_WAIT_MAX: Duration = Duration::from_secs(60);
 /// The migration that gives every table to one owner, all in one transaction.
 const ONE_OWNER: i64 = 9;
 
-/// Why a step did not come through.
+/// Why a step failed.
 enum Failure {
-    /// Of the server.
+    /// The server returned an error.
     Sql(sqlx::Error),
     /// The schema is not one that this program can upgrade.
     Schema(StoreError),
@@ -46,7 +47,7 @@ impl From<sqlx::Error> for Failure {
     }
 }
 
-/// Creates or upgrades the schema, also when it belongs to `trusted`; answers its version.
+/// Creates or upgrades the schema, also when it belongs to `trusted`. Returns its version.
 pub(crate) async fn migrate(desk: &Desk<'_>, trusted: Option<&str>) -> Result<u32, StoreError> {
     let migrations = postgres(desk.schema);
     let prepare = postgres_prepare(desk.schema, trusted);
@@ -104,7 +105,7 @@ async fn step(
             Some(sql) => sql,
             None => postgres_step(migration, desk.schema),
         },
-        // Roles that were missing may be there by now.
+        // Roles that were missing at the last migration may exist now.
         (None, None) => desk.statements.get(GIVE_RIGHTS).as_str().to_owned(),
     };
     if let Err(error) = run(&mut tx, &(wait.statement() + &sql)).await {
@@ -117,8 +118,8 @@ async fn step(
 }
 
 /// For a schema without a migration history: returns the SQL that completes a schema-only dump or
-/// installs the current schema. Returns `None` if it has an inbox. Consumers may be running then, and
-/// the migrations lock one of their tables at a time.
+/// installs the current schema. Returns `None` if it has an inbox. Consumers may be running then,
+/// and the migrations lock one of their tables at a time.
 async fn without_history(
     desk: &Desk<'_>,
     tx: &mut PgConnection,
@@ -153,7 +154,7 @@ async fn run(tx: &mut PgConnection, sql: &str) -> sqlx::Result<()> {
     sql.execute(tx).await.map(drop)
 }
 
-/// What the server says, with the cure that it knows.
+/// Converts the server's error, with a hint for the known causes.
 fn failed(desk: &Desk<'_>, error: sqlx::Error) -> StoreError {
     let database = error.as_database_error();
     let code = database.and_then(|error| error.code()).unwrap_or_default();
@@ -179,10 +180,10 @@ fn failed(desk: &Desk<'_>, error: sqlx::Error) -> StoreError {
     }
 }
 
-/// Others changed the same row of a catalogue, or made the same thing.
+/// Returns whether another session changed the same catalog row or created the same object.
 ///
-/// A role that another database's migration has just created is listed in `pg_roles` a moment before
-/// this backend's cache has it. Until then, a grant to it fails with `undefined_object`.
+/// A role that another database's migration has just created is listed in `pg_roles` a moment
+/// before this backend's cache has it. Until then, a grant to it fails with `undefined_object`.
 fn is_race(error: &sqlx::Error) -> bool {
     error.as_database_error().is_some_and(|error| {
         error.message() == "tuple concurrently updated"

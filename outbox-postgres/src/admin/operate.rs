@@ -1,7 +1,7 @@
-//! Decisions about destinations, resends, and messages that no route covers.
+//! Operators' changes to destinations, resends and unrouted messages.
 //!
-//! What changes more than one table is a function of the schema (`migrations/postgres/0010_retention.sql`): the
-//! operator's role may run those, and has no right on what they change.
+//! Each change to more than one table is a SQL function (`migrations/postgres/0010_retention.sql`).
+//! The operator's role may execute these, but has no privilege on the tables that they change.
 
 use std::collections::BTreeSet;
 
@@ -160,12 +160,12 @@ async fn decide(
     Ok(row)
 }
 
-/// What an operator's function answered, or that this login is none.
+/// Converts the result of an operator's function. A privilege error names the operator's role.
 fn denied(desk: &Desk<'_>, answer: sqlx::Result<PgRow>) -> Result<PgRow, StoreError> {
     answer.or_store(CONTEXT).takes(OPERATOR, desk.pool)
 }
 
-/// Nothing was changed when a living relay leads the destination.
+/// Fails if a live relay leads the destination. The function has changed nothing then.
 fn not_led(row: &PgRow, destination: &str) -> Result<(), StoreError> {
     check_not_led(destination, row.try_get(0).or_store(CONTEXT)?)
 }
@@ -175,7 +175,7 @@ fn count(row: &PgRow) -> Result<u64, StoreError> {
     Ok(count.unwrap_or(0).unsigned_abs())
 }
 
-/// Who serves each destination.
+/// Returns each destination with the relay that leads it.
 pub(crate) async fn served(
     desk: &Desk<'_>,
     tx: &mut PgConnection,

@@ -1,4 +1,4 @@
-//! Requests: an operator asks, the leader of the destination does it.
+//! Requests, which an operator writes and the destination's leader executes.
 
 use std::collections::HashSet;
 
@@ -30,7 +30,7 @@ pub(super) async fn count(
     Ok(seqs.len() as u64)
 }
 
-/// Names the selected messages to the leader of `destination`; answers how many.
+/// Queues a request for the leader of `destination`. Returns the number of selected messages.
 pub(super) async fn request(
     desk: &Desk<'_>,
     destination: &str,
@@ -46,8 +46,8 @@ pub(super) async fn request(
     Ok(seqs.len() as u64)
 }
 
-/// Leaves rows for these messages. What is to be sent again already is not asked for a second time: who is impatient, or not
-/// alone, would have it sent twice.
+/// Inserts the request rows. Skips messages whose resend is already queued, because a repeated or
+/// concurrent command would otherwise send them twice.
 async fn leave(
     desk: &Desk<'_>,
     tx: &mut PgConnection,
@@ -106,8 +106,8 @@ pub(super) async fn leave_retry(
     Ok(())
 }
 
-/// What is to be sent again, and was not yet; what is slowly so only for who is not in a hurry either. Nobody else asks
-/// until `tx` ends.
+/// Returns the seqs whose resend is queued. Rate-limited resends count only if the new request is
+/// rate-limited too. Blocks other requests until `tx` ends.
 async fn asked(
     desk: &Desk<'_>,
     tx: &mut PgConnection,
@@ -124,7 +124,7 @@ async fn asked(
     Ok(asked.into_iter().collect())
 }
 
-/// A name that is not there is answered with those that are.
+/// Fails if the destination does not exist. The error lists those that do.
 pub(super) async fn known(
     desk: &Desk<'_>,
     tx: &mut PgConnection,
@@ -195,7 +195,8 @@ async fn find(
             key,
         } => {
             let from = look::seq_at(desk, tx, look::search_from(*since)).await?;
-            // Up to the end: a clock that was ahead for a while has given times that do not grow.
+            // Search to the end: if the clock was ahead for a while, creation times are not
+            // monotonic.
             let to = last_seq(desk, tx).await?;
             let query = desk.query(ADMIN_REQUEST_WINDOW).bind(destination);
             let query = query
@@ -221,7 +222,7 @@ async fn named(
     if found.len() == ids.len() || likely == look::ALL {
         return Ok(found);
     }
-    // An id whose time is not when it was enqueued.
+    // An id's timestamp may differ from its enqueue time, so search all seqs.
     by_ids(desk, tx, ids, look::ALL).await
 }
 

@@ -1,4 +1,4 @@
-//! The store at a glance.
+//! Reads the status of destinations and relays.
 
 use std::collections::BTreeMap;
 
@@ -60,8 +60,9 @@ async fn begin_snapshot(desk: &Desk<'_>) -> Result<Loan, StoreError> {
     desk.pool.begin_with(&begin).await
 }
 
-/// Ends that transaction, and returns whether its results are valid. A rewrite or a truncation, such
-/// as a rotation of the progress tables, hides a table from a snapshot that has not locked it yet.
+/// Ends that transaction, and returns whether its results are valid. A rewrite or a truncation,
+/// such as a rotation of the progress tables, hides a table from a snapshot that has not locked it
+/// yet.
 async fn end_snapshot(desk: &Desk<'_>, mut tx: Loan) -> Result<bool, StoreError> {
     let row = desk.query(CENSUS_REWRITTEN).fetch_one(&mut *tx).await;
     let is_rewritten: bool = row.and_then(|row| row.try_get(0)).or_store(CONTEXT)?;
@@ -118,7 +119,7 @@ pub(super) async fn alerts(desk: &Desk<'_>) -> Result<Vec<FiringAlert>, StoreErr
     Ok(alerts)
 }
 
-/// Every relay with what it says of itself. A report that cannot be read is none.
+/// Returns every relay with its report. An unreadable report counts as missing.
 async fn relays(
     desk: &Desk<'_>,
     tx: &mut PgConnection,
@@ -142,7 +143,7 @@ fn destination(
     tally: &mut Tally,
     relays: &[(RelayStatus, RelayReport)],
 ) -> Result<DestinationStatus, sqlx::Error> {
-    // One that cannot be read is none.
+    // An unreadable result counts as missing.
     let reconciled: Option<serde_json::Value> = row.try_get(7)?;
     let reconciled = reconciled.and_then(|found| serde_json::from_value(found).ok());
     Ok(DestinationStatus {

@@ -1,4 +1,4 @@
-//! The schema's version: say exactly what is wrong with it.
+//! Checks the schema's version and ownership, and explains each failure.
 
 use outbox_core::StoreError;
 use sqlx::{PgConnection, PgExecutor, Row};
@@ -38,7 +38,7 @@ pub(crate) async fn check(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<i64,
     if !found.try_get::<bool, _>(1).or_store(context)? {
         return Err(missing(desk.schema));
     }
-    // From here on the schema itself is read, and until here only the server's catalogues were.
+    // So far only the catalogs were read. The next statements read the schema itself.
     if may_be_superuser {
         refuse_strangers(desk.schema, &mut *tx).await?;
     }
@@ -62,7 +62,7 @@ pub(crate) fn check_current(schema: &str, version: i64) -> Result<(), StoreError
     })
 }
 
-/// Refuses to run functions with a superuser's rights that others can change, but for `trusted`.
+/// Rejects a superuser's login if another role than `trusted` can change the outbox's functions.
 pub(crate) async fn trust(
     schema: &str,
     tx: &mut PgConnection,
@@ -85,8 +85,8 @@ pub(crate) async fn trust(
     })
 }
 
-/// Keeps a superuser from reading a schema where somebody with fewer rights could have it run something. Needs a
-/// search path that is pinned.
+/// Rejects a superuser's login if a less privileged role could make it run code through this
+/// schema. The search path must be pinned.
 pub(crate) async fn refuse_strangers(
     schema: &str,
     on: impl PgExecutor<'_>,

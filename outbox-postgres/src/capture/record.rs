@@ -1,4 +1,5 @@
-//! The outbox's record of a captured table, and the functions that its earlier triggers left behind.
+//! The outbox's record of a captured table, and the functions that its earlier triggers left
+//! behind.
 
 use outbox_migrations::{in_schema, quote_identifier, quote_literal};
 use sqlx::{AssertSqlSafe, PgConnection, Row};

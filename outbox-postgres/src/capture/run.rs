@@ -39,8 +39,8 @@ const RESTARTS_MAX: u32 = 10;
 /// A scan of a smaller table blocks writers for too short a time to warn about.
 const SLOW_SCAN_BYTES: u64 = 64 * 1024 * 1024;
 
-/// Whether role `$2`, or else this login, is a superuser and may enqueue in schema `$1`, and whether
-/// it may call `store_identity`. That is NULL in an older schema.
+/// Whether role `$2`, or else this login, is a superuser and may enqueue in schema `$1`, and
+/// whether it may call `store_identity`. That is NULL in an older schema.
 const PRIVILEGES: &str = "
 select r.rolname::text, r.rolsuper,
        has_schema_privilege(r.oid, n.oid, 'usage')

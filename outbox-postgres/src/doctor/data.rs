@@ -1,4 +1,4 @@
-//! What stands in the way: old snapshots, dead rows, gaps, blocked keys, lost progress.
+//! Checks for old snapshots, dead tuples, gaps, blocked keys and lost progress.
 
 use std::fmt;
 
@@ -16,14 +16,14 @@ use crate::sql::{
 
 const CONTEXT: &str = "examine the data";
 
-/// Age in seconds at which an open transaction is worth a word.
+/// The age in seconds at which an open transaction is reported.
 const TRANSACTION_AGE_MAX: f64 = 600.0;
 
-/// Transactions that a replication slot without a time may lie behind.
+/// How many transactions a replication slot may lag. A slot has no start time.
 const HORIZON_AGE_MAX: i32 = 1_000_000;
 
-/// Dead rows in one table at which autovacuum does not keep up: its own threshold for a small
-/// table is far below.
+/// With this many dead tuples in one table, autovacuum is not keeping up. Its own threshold for a
+/// small table is far lower.
 const DEAD_TUPLES_MAX: i64 = 100_000;
 
 /// How many of the newest settled messages are checked for having been skipped.
@@ -32,15 +32,15 @@ const SKIPPED_DEPTH: i64 = 20_000;
 /// How many of each destination's dead messages are checked for blocking a key.
 const DEAD_CHECKED: i64 = 10_000;
 
-/// Somebody who keeps dead rows from being vacuumed.
+/// A holder of the xmin horizon, which keeps dead tuples from being vacuumed.
 #[derive(Clone, Debug)]
 struct Holder {
     /// `session`, `prepared transaction` or `replication slot`.
     kind: String,
     name: String,
-    /// Transactions begun since.
+    /// Its age in transactions.
     age: i32,
-    /// Seconds since it began; a slot does not say.
+    /// Seconds since it began, or `None` for a slot.
     seconds: Option<f64>,
 }
 
@@ -71,7 +71,7 @@ impl fmt::Display for Holder {
     }
 }
 
-/// An old snapshot stops nothing here, but everything that is updated anywhere bloats.
+/// An old snapshot does not stop delivery, but it bloats every table that is updated.
 pub(super) async fn horizon(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<Finding, StoreError> {
     let rows = desk
         .query(DOCTOR_HORIZON)

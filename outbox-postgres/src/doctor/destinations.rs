@@ -1,4 +1,5 @@
-//! Destinations that nobody serves: their messages wait, and retention keeps everything for them.
+//! Checks for destinations that no relay serves. Their messages wait, and retention cannot delete
+//! them.
 
 use outbox_core::{Finding, Severity, StoreError};
 use sqlx::PgConnection;
@@ -9,7 +10,7 @@ use crate::admin::{Desk, served};
 /// Relays hand a destination over within seconds.
 const IDLE_SECONDS_MAX: f64 = 60.0;
 
-/// A pause is meant to end.
+/// A longer pause is reported, because pauses are meant to be temporary.
 const PAUSE_SECONDS_MAX: f64 = 86_400.0;
 
 pub(super) async fn destinations(

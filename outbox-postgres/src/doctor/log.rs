@@ -1,4 +1,4 @@
-//! The log: its sequence and its partitions.
+//! Checks the message table's sequence and partitions.
 
 use outbox_core::{Finding, Seq, Severity, StoreError};
 use sqlx::{PgConnection, Row};
@@ -10,14 +10,14 @@ use crate::sql::{ADMIN_LAST_SEQ, DOCTOR_PARTITIONS, DOCTOR_SEQUENCE, MAINTAIN_DE
 
 const CONTEXT: &str = "examine the message table";
 
-/// Fewest seqs that should have their partition already. House-keeping sees to eight million.
+/// The fewest future seqs that should already have a partition. Maintenance prepares eight million.
 const SEQS_AHEAD_MIN: Seq = 2_000_000;
 
 /// The function `default_rows` counts no further.
 const DEFAULT_ROWS_COUNTED: i64 = 1_000_000;
 
-/// Anything but CACHE 1, INCREMENT 1, NO CYCLE, GENERATED ALWAYS loses messages: a cached value commits
-/// below a cursor that has passed it.
+/// Anything but CACHE 1, INCREMENT 1, NO CYCLE, GENERATED ALWAYS loses messages: a cached value
+/// commits below a cursor that has passed it.
 pub(super) async fn sequence(
     desk: &Desk<'_>,
     tx: &mut PgConnection,

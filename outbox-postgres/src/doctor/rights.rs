@@ -1,7 +1,8 @@
-//! The roles, and what runs with whose rights.
+//! Checks the roles, and the privileges with which functions run.
 //!
-//! What stands between backticks in a cure can be run as it is: SQL by a superuser, `outbox migrate` by the owner of
-//! the schema. That command gives every role what it lacks; it only cannot make roles where its login may not.
+//! The commands between backticks in a hint can be run unchanged: SQL by a superuser, and
+//! `outbox migrate` by the schema's owner. That command grants every role what it lacks, but
+//! creates roles only if its login may.
 
 use outbox_core::{Finding, Severity, StoreError};
 use sqlx::postgres::PgRow;
@@ -12,24 +13,24 @@ use crate::admin::Desk;
 use crate::error::OrStoreError;
 use crate::sql::DOCTOR_ROLES;
 
-/// Of the role of relays: an error rather than hidden rows, and plans of its own.
+/// The settings of the relay's role: fail instead of hiding rows, and use custom plans.
 const RELAY_SETTINGS: [&str; 2] = ["row_security = off", "plan_cache_mode = force_custom_plan"];
 
-/// What the server answers.
+/// The result of `doctor_roles.sql`.
 struct Rights {
-    /// Roles that are not there.
+    /// Roles that do not exist.
     missing: Vec<String>,
-    /// Functions that run with the rights of another role than the owner of the tables.
+    /// Functions that run as a role other than the tables' owner.
     taken: Vec<String>,
-    /// That owner, in quotes where it needs them.
+    /// The tables' owner, quoted if necessary.
     keeper: String,
-    /// Functions that everybody may run.
+    /// Functions that `PUBLIC` may execute.
     open: Vec<String>,
     /// Tables with row-level security.
     hiding: Vec<String>,
     /// The relay's role has its settings.
     settings: bool,
-    /// Whom the schema belongs to, in quotes where it needs them.
+    /// The schema's owner, quoted if necessary.
     owner: String,
 }
 
@@ -46,7 +47,8 @@ impl Rights {
         })
     }
 
-    /// What has the owner of the schema give every right, with what it takes before.
+    /// Returns the hint to run `outbox migrate` as the schema's owner, after any SQL that must
+    /// precede it.
     fn cure(&self) -> String {
         let create = self.missing.iter();
         let mut sql: Vec<String> = create

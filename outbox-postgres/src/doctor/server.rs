@@ -1,4 +1,4 @@
-//! The server.
+//! Checks the server's version, settings and clock.
 
 use chrono::{DateTime, TimeDelta, Utc};
 use outbox_core::{Finding, Severity, StoreError};
@@ -14,10 +14,10 @@ const CONTEXT: &str = "examine the server";
 /// Oldest server that is supported, as `server_version_num`.
 const VERSION_MIN: i32 = 150_000;
 
-/// First one that is not known to work.
+/// The first version that is not known to work.
 const VERSION_END: i32 = 190_000;
 
-/// Most that the server's clock and ours may differ: times at which messages are due come from
+/// The largest tolerated skew between the server's clock and this process's. Due times come from
 /// both.
 const CLOCK_SKEW_MAX: TimeDelta = TimeDelta::seconds(2);
 
@@ -120,7 +120,7 @@ fn autovacuum(running: bool, switched_off: Option<String>) -> Finding {
     }
 }
 
-/// The server's time lies between ours before and after asking, if the clocks agree.
+/// If the clocks agree, the server's time is between the local times before and after the query.
 fn clock(before: DateTime<Utc>, there: DateTime<Utc>, after: DateTime<Utc>) -> Finding {
     let skew = match there {
         t if t < before => before - t,
@@ -159,7 +159,7 @@ mod tests {
         let before = Utc::now();
         let after = before + TimeDelta::seconds(10);
         let at = |millis| clock(before, before + TimeDelta::milliseconds(millis), after);
-        // A slow answer is no skew: the server read its clock at some instant in between.
+        // A slow response is not skew: the server read its clock at some instant in between.
         for well in [-2_000, 0, 5_000, 10_000, 12_000] {
             assert_eq!(at(well).severity, Severity::Ok, "{well} ms");
         }

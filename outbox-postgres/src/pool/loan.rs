@@ -25,7 +25,8 @@ const TRANSACTION_FACTS: &str = "select pg_catalog.pg_backend_pid(), \
      (extract(epoch from pg_catalog.now()) operator(pg_catalog.*) 1e6)::pg_catalog.int8, \
      pg_catalog.current_setting('transaction_read_only')";
 
-/// How a loan starts. Each way but a ping-less call and `Unchecked` proves that the connection is alive.
+/// How a loan starts. Each way but a ping-less call and `Unchecked` proves that the connection is
+/// alive.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Start<'a> {
     /// In a transaction only behind a pooler.

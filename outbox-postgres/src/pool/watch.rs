@@ -1,4 +1,4 @@
-//! Tells a slow call from a dead connection.
+//! Distinguishes a slow call from a dead connection.
 //!
 //! No call has a fixed deadline. A call is silent while its socket moves no bytes. A silent call
 //! starts checks, and fails only on their evidence: the primary has changed, or the backend waits

@@ -1,9 +1,10 @@
 //! Makes a pooler close the backends that it opened for this process.
 //!
-//! A pooler has a pool for each database, and keeps a backend for minutes after its client has left.
-//! A process that uses many databases in turn would fill the server. PgBouncer closes a backend whose
-//! client leaves during a transaction, so that is how this process leaves. If a pooler rolls back and
-//! keeps the backend instead, the backend terminates itself. No other client's backend is signalled.
+//! A pooler has a pool for each database, and keeps a backend for minutes after its client has
+//! left. A process that uses many databases in turn would fill the server. PgBouncer closes a
+//! backend whose client leaves during a transaction, so that is how this process leaves. If a
+//! pooler rolls back and keeps the backend instead, the backend terminates itself. No other
+//! client's backend is signalled.
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::{Mutex, PoisonError};
@@ -98,8 +99,8 @@ impl Pooler {
     }
 
     /// Closes as many backends as were started during the last `used_for`, so a pool that the
-    /// application shares keeps its size. An older one is closed only while unused backends pile up:
-    /// a killed process leaves some, and visits would keep them from expiring.
+    /// application shares keeps its size. An older one is closed only while unused backends pile
+    /// up: a killed process leaves some, and visits would keep them from expiring.
     ///
     /// `abandoned` is as of before `backends` was read. Another database's release runs at the same
     /// time, and may have abandoned a backend after this list showed it as idle.
@@ -123,7 +124,7 @@ impl Pooler {
         self.keeps_abandoned |= backends.iter().any(was_kept);
         match (surplus, self.keeps_abandoned) {
             (0, _) => Plan::Keep,
-            // The server logs each termination, so a few stores do without.
+            // The server logs each termination, so a few spare backends are tolerated.
             (_, true) if spare.count() <= SPARE_MAX => Plan::Keep,
             (_, true) => Plan::Terminate(surplus),
             (_, false) => {

@@ -1,6 +1,6 @@
 //! Rules that reading relies on, and what breaks them: the simulation must notice each.
 
-/// One rule loosened, in the server or in whoever drives the reader; never in the code under test.
+/// One broken rule, in the server or in the reader's driver. It is never in the code under test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
     // The server and its writers.
@@ -12,7 +12,7 @@ pub(super) enum Fault {
     PreparedHoldNoLock,
 
     // The statements.
-    /// Seqs are looked up in an older snapshot than the stretch is read in.
+    /// Seqs are looked up in an older snapshot than the range is read in.
     TwoSnapshots,
     /// A statement that reads ahead takes its own value of the sequence for the table's end.
     SequenceAfterSnapshot,
@@ -22,16 +22,16 @@ pub(super) enum Fault {
     SinceIgnored,
     /// Late rows are read that the page's snapshot does not show.
     UntilIgnored,
-    /// A page of late rows is taken for all there are, and the position passes the rest.
+    /// One page of late rows is treated as all of them, and the position skips the rest.
     RestOfLateRowsSkipped,
-    /// Behind a marker all that is there is read again.
+    /// The scan after a marker returns every visible row.
     MarkersReadAll,
-    /// Behind a marker nothing is read again that lies in a gap.
+    /// The scan after a marker skips every row in a gap.
     MarkersSkipGaps,
 
     // The store.
-    /// It was converted from an earlier release without a snapshot, while writers were at work: its gaps are
-    /// then read in whatever snapshot there is.
+    /// It was converted from an earlier release without a snapshot, while writers were at work: its
+    /// gaps are then read in whatever snapshot there is.
     ConvertedWithoutSnapshot,
 
     // The session.
@@ -39,17 +39,17 @@ pub(super) enum Fault {
     FenceIsXmax,
     /// An early fence covers seqs that were taken after its xid.
     EarlyFenceCoversLaterSeqs,
-    /// The lock table is read before the page instead of behind it.
+    /// The lock table is read before the page instead of after it.
     LocksBeforePage,
-    /// Late rows go out behind newer ones.
+    /// Late rows are handed out after newer ones.
     LateBehindNewer,
-    /// Nobody waits until what was read is durable.
+    /// The reader does not wait until its rows are durable.
     NotFlushed,
     /// The store gets the snapshot of the newest page, though older ones are settled.
     StoredSnapshotTooNew,
     /// Late rows count as settled once they were read.
     LateSettledEarly,
-    /// The store does not get how far a look of several pages is settled.
+    /// The progress of a scan for late rows that takes several pages is not stored.
     LookForgotten,
 }
 

@@ -1,5 +1,5 @@
-//! The log as the reader's statements see it: what `page_statement` asks of the server, and `page` makes
-//! of its answer.
+//! The message table as the reader sees it. It models the statements of `read::page` and the
+//! decoding of their results.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -25,11 +25,11 @@ static PAYLOAD: [u8; PAYLOAD_MAX] = [0; PAYLOAD_MAX];
 pub(super) struct Cost {
     pub(super) stretches: u64,
     pub(super) lates: u64,
-    /// Rows that statements for late ones went over.
+    /// The rows that the statements for late rows have scanned.
     pub(super) read_again: u64,
 }
 
-/// The server, those who write to it, and the time.
+/// The server, its writers, and the clock.
 #[derive(Debug)]
 pub(super) struct World {
     pub(super) random: Random,
@@ -38,9 +38,9 @@ pub(super) struct World {
     pub(super) promises: Promises,
     pub(super) now: Duration,
     pub(super) steps: u64,
-    /// Most steps of others between two statements of the reader.
+    /// The most steps that writers take between two statements of the reader.
     pub(super) others: usize,
-    /// Which topics are ours changes behind every so many seqs.
+    /// The destination's routes change at each multiple of this seq.
     pub(super) routes: Seq,
     /// How often the store was restored elsewhere.
     pub(super) copies: u64,
@@ -53,7 +53,7 @@ pub(super) struct World {
 
 impl World {
     pub(super) fn new(mut random: Random, fault: Option<Fault>) -> Self {
-        // Near the wrap of 32 bits as well, for that is all the lock table shows.
+        // Also start near a 32-bit wraparound, because the lock table shows only the low 32 bits.
         let first_xid = random.pick(&[3, 700, (1 << 32) - 500, (7 << 32) + 5]);
         Self {
             server: Server::new(first_xid, fault),
@@ -72,9 +72,9 @@ impl World {
         }
     }
 
-    /// Others do what they want before the reader goes on.
+    /// Lets the writers take some steps before the reader continues.
     pub(super) fn others_run(&mut self) {
-        // Now and then the reader is held up for long, and goes on at once the next time.
+        // Occasionally the reader stalls for ten times as long.
         let most = if self.random.one_in(10) {
             10 * self.others
         } else {
@@ -93,7 +93,7 @@ impl World {
         self.fault == Some(fault)
     }
 
-    /// The last seq up to which the topics that are ours are those at `seq`.
+    /// Returns the last seq that has the same routes as `seq`.
     pub(super) fn same_until(&self, seq: Seq) -> Seq {
         match self.routes {
             Seq::MAX => Seq::MAX,
@@ -208,8 +208,8 @@ fn length((seq, row): (Seq, &Row)) -> (Seq, usize) {
     (seq, if row.ours { row.bytes.into() } else { 0 })
 }
 
-/// Where the limit cuts rows of these lengths: as the statement's `cut_…` computes it. The first row with a
-/// payload is always within.
+/// Where the limit cuts rows of these lengths: as the statement's `cut_…` computes it. The first
+/// row with a payload is always within.
 fn cut(limit: PageLimit, rows_max: Seq, rows: impl Iterator<Item = (Seq, usize)>) -> Option<Seq> {
     let rows_max = rows_max as usize;
     if rows_max <= limit.rows && rows_max * PAYLOAD_MAX <= limit.bytes {

@@ -1,5 +1,5 @@
-//! What the outbox promises, checked with every message that is handed out. It looks at the server alone,
-//! and knows nothing of gaps and snapshots.
+//! The outbox's guarantees, checked for every message that is handed out. The checks use only the
+//! server's state, and no gaps or snapshots.
 
 use std::collections::HashSet;
 
@@ -7,12 +7,12 @@ use outbox_core::Seq;
 
 use super::server::Server;
 
-/// A promise that was broken, in words.
+/// The description of a violated guarantee.
 pub(super) type Broken = String;
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Told {
-    /// The last life of the reader in which it was handed out, from 1.
+    /// The last session that handed it out, counted from 1.
     life: u32,
     settled: bool,
 }
@@ -24,14 +24,14 @@ pub(super) struct Promises {
     told: Vec<Told>,
     /// How many messages of each commit were handed out at least once.
     told_of: Vec<u32>,
-    /// Everything that earlier commits brought was handed out.
+    /// All messages of earlier commits were handed out.
     whole_below: u32,
     /// The last seq handed out of each transaction.
     last_of: Vec<Seq>,
-    /// Settled messages that may come again in this life.
+    /// Settled messages that this session may hand out again.
     may_repeat: HashSet<Seq>,
-    /// Rows of another cluster have xids that are counted here anew, so that one may be taken for another.
-    /// Nothing may be lost by that, but a row may wait for a page or come twice.
+    /// The rows of another cluster have xids that this one allocates again, so two transactions can
+    /// be confused. That must lose nothing, but a row may be delayed by a page or duplicated.
     pub(super) xids_mixed: bool,
     pub(super) handed_out: u64,
     pub(super) repeated: u64,
@@ -54,13 +54,13 @@ impl Default for Promises {
 }
 
 impl Promises {
-    /// The reader begins anew. `may_repeat`: messages that were settled with a part of their page.
+    /// Starts a new session. `may_repeat` has the settled messages of partly settled pages.
     pub(super) fn begin_life(&mut self, may_repeat: HashSet<Seq>) {
         self.life += 1;
         self.may_repeat = may_repeat;
     }
 
-    /// A message goes out.
+    /// Checks and records a message that is handed out.
     pub(super) fn hand_out(&mut self, server: &Server, seq: Seq) -> Result<(), Broken> {
         let row = server.row(seq);
         if row.commit == 0 {
@@ -92,7 +92,7 @@ impl Promises {
         }
     }
 
-    /// The order counts among messages that go out for the first time.
+    /// Checks the order, which applies only to the first delivery of each message.
     fn first_time(&mut self, server: &Server, seq: Seq) -> Result<(), Broken> {
         let row = server.row(seq);
         self.told_of.resize(server.commits() as usize + 1, 0);
@@ -131,8 +131,8 @@ impl Promises {
             .is_some_and(|told| told.settled)
     }
 
-    /// What is read again behind a marker, at or below the reader's position, leaves out what is still to come, and
-    /// nothing else.
+    /// Checks that a scan after a marker, up to the reader's position, omits exactly the unread
+    /// rows.
     pub(super) fn read_again(&self, seq: Seq, left_out: bool) -> Result<(), Broken> {
         let told = self.told.get(seq as usize - 1).copied().unwrap_or_default();
         let now = told.life == self.life;
@@ -151,7 +151,7 @@ impl Promises {
         }
     }
 
-    /// Everything has ended, and the reader is idle.
+    /// Checks that nothing is lost, once all transactions have ended and the reader is idle.
     pub(super) fn at_the_end(&self, server: &Server) -> Result<(), Broken> {
         let mut ours = server.rows(1, Seq::MAX).filter(|(_, row)| row.ours);
         match ours.find(|&(seq, _)| !self.is_settled(seq)) {

@@ -1,4 +1,4 @@
-//! Random numbers that replay.
+//! Reproducible random numbers.
 
 /// SplitMix64: the same numbers for a seed for ever, and fast without optimisation.
 #[derive(Debug)]

@@ -1,6 +1,6 @@
-//! PostgreSQL, as far as a reader of the log can tell: xids, snapshots, the lock table, the sequence and
-//! the rows. Written from the server's source (`procarray.c`, `varsup.c`, `lock.c`), not from what our code
-//! believes of it.
+//! The parts of PostgreSQL that a reader can observe: xids, snapshots, the lock table, the sequence
+//! and the rows. It follows the server's source (`procarray.c`, `varsup.c`, `lock.c`), not the
+//! assumptions of the code under test.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ struct Transaction {
     last_xid: u64,
     locks_log: bool,
     prepared: bool,
-    /// Its seqs, and whether the row is still wanted: `rollback to` takes it back.
+    /// Its seqs, each with whether its row has survived every `rollback to`.
     seqs: Vec<(Seq, bool)>,
 }
 
@@ -31,9 +31,9 @@ pub(super) struct Row {
     pub(super) ours: bool,
     /// How many commits were visible when it was taken.
     pub(super) knew: u32,
-    /// The commit that brought it, from 1; 0 while (or for ever) it is not there.
+    /// The number of its commit, from 1. It is 0 for an uncommitted or rolled-back row.
     pub(super) commit: u32,
-    /// Its transaction runs.
+    /// Its transaction is open.
     pub(super) open: bool,
 }
 
@@ -56,9 +56,9 @@ pub(super) struct Server {
     /// By seq, from 1.
     rows: Vec<Row>,
     there: Bits,
-    /// Messages of ours that each commit brought, from 1.
+    /// The number of routed messages in each commit, from 1.
     commits: Vec<u32>,
-    /// Commits that a crash would not take back.
+    /// The number of commits that would survive a crash.
     pub(super) flushed: u32,
     fault: Option<Fault>,
 }
@@ -89,7 +89,7 @@ impl Server {
         self.transactions.get_mut(&id).expect("it runs")
     }
 
-    /// `RowExclusiveLock` on the log, which comes before everything else an insert does.
+    /// Takes `RowExclusiveLock` on the message table, which is the first step of an insert.
     pub(super) fn lock_log(&mut self, id: u32) {
         self.transaction(id).locks_log = true;
     }
@@ -112,7 +112,7 @@ impl Server {
         self.transaction(id).last_xid = xid;
     }
 
-    /// `rollback to savepoint`: its xid is over at once, though the transaction goes on.
+    /// `rollback to savepoint`: its xid ends at once, though the transaction continues.
     pub(super) fn roll_back_to_savepoint(&mut self, id: u32, rows: usize) {
         let transaction = self.transaction(id);
         let kept = transaction.seqs.len() - rows;
@@ -125,7 +125,7 @@ impl Server {
         }
     }
 
-    /// Never rolled back.
+    /// Allocates a seq. The sequence is never rolled back.
     pub(super) fn nextval(&mut self, id: u32, bytes: u16, ours: bool) {
         self.rows.push(Row {
             transaction: id,
@@ -179,7 +179,8 @@ impl Server {
         }
     }
 
-    /// The lock table: the low half of the xid of everybody who holds the lock on the log and has one.
+    /// Returns the low 32 bits of each xid that holds a lock on the message table, as `pg_locks`
+    /// does.
     pub(super) fn holders(&self) -> Vec<u32> {
         let hides_prepared = self.fault == Some(Fault::PreparedHoldNoLock);
         let holders = self.transactions.values();
@@ -206,15 +207,15 @@ impl Server {
         &self.rows[seq as usize - 1]
     }
 
-    /// The rows of these seqs that are there now, in order.
+    /// Returns the committed rows in this range, in order.
     pub(super) fn rows(&self, lo: Seq, hi: Seq) -> impl Iterator<Item = (Seq, &Row)> {
         let seqs = std::iter::successors(self.there.next(lo), |&seq| self.there.next(seq + 1));
         seqs.take_while(move |&seq| seq <= hi)
             .map(|seq| (seq, self.row(seq)))
     }
 
-    /// Dumped and restored into a cluster of its own: what ran is gone, and xids are counted anew, while
-    /// the rows keep theirs.
+    /// Simulates a dump and a restore into a new cluster. Open transactions are lost and the xid
+    /// counter restarts, but the rows keep their xids.
     pub(super) fn copy(&mut self, next_xid: u64) {
         for id in self.transactions.keys().copied().collect::<Vec<_>>() {
             self.end(id, false);
@@ -253,7 +254,7 @@ impl Visible {
     }
 }
 
-/// A set of seqs that is quick to walk where there are few.
+/// A set of seqs that is fast to iterate when it is sparse.
 #[derive(Debug, Default)]
 struct Bits(Vec<u64>);
 

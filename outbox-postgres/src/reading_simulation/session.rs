@@ -1,5 +1,5 @@
-//! The reader's side: pages, settlements that come later, and crashes, as `session`, `page`, `settle` and
-//! the relay drive them.
+//! The reader's side: pages, settlements that come later, and crashes, as `session`, `page`,
+//! `settle` and the relay drive them.
 
 use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
@@ -20,7 +20,8 @@ use crate::snapshot::Snapshot;
 /// Pages in a row that may hand out nothing although messages wait.
 const BARREN_PAGES_MAX: u32 = 1;
 
-/// So many polls in a row find nothing to do when the reader is at rest: a second, for a look may be put off.
+/// The reader is idle after this many consecutive polls without work. That is one second, because a
+/// check of the gaps may be deferred.
 const IDLE_POLLS: u32 = 333;
 
 /// Most seqs that are read again at a time.
@@ -32,9 +33,9 @@ pub(super) struct Habits {
     pub(super) limit: PageLimit,
     /// Most messages and page ends that are read and not settled.
     pub(super) read_ahead: usize,
-    /// One act in so many is a settlement.
+    /// One in this many actions is a settlement.
     pub(super) settles: usize,
-    /// One act in so many is a crash.
+    /// One in this many actions is a crash.
     pub(super) crashes: usize,
     /// Gaps that begin in an earlier window are not looked up.
     pub(super) window: Seq,
@@ -54,8 +55,8 @@ pub(super) struct Session {
     /// The progress in the store.
     stored: Stored,
     stored_age: Duration,
-    /// Messages that were settled, while others of their page were not. Where gaps were joined they come
-    /// again.
+    /// Messages that were settled, while others of their page were not. Where gaps were joined they
+    /// come again.
     half_settled: HashSet<Seq>,
     /// Those of the page that is being settled.
     of_page: Vec<Seq>,
@@ -66,10 +67,10 @@ pub(super) struct Session {
     more: bool,
     pub(super) habits: Habits,
     barren: u32,
-    /// The lock table behind the page before.
+    /// The lock holders after the previous page.
     holders_before: Vec<u32>,
     pub(super) gaps_most: usize,
-    /// So many were loaded: an earlier release stored any number.
+    /// The number of gaps that were loaded. An earlier release stored them without a limit.
     gaps_loaded: usize,
     /// Set if other sessions read beside this one.
     pub(super) shared: Option<Shared>,
@@ -96,7 +97,7 @@ impl Session {
         }
     }
 
-    /// Goes on from the store, and from nothing else.
+    /// Resumes from the stored state alone.
     fn open(&mut self, world: &mut World) {
         self.reading = Reading::load(self.stored.clone());
         (self.age, self.opened) = (self.stored_age, world.now);
@@ -114,7 +115,7 @@ impl Session {
         self.age + (world.now - self.opened)
     }
 
-    /// One act: a crash, a settlement, or a page.
+    /// Performs one action: a crash, a settlement, or a page.
     pub(super) fn act(&mut self, world: &mut World) -> Result<(), Broken> {
         world.steps += 1;
         if world.random.one_in(self.habits.crashes) {
@@ -133,7 +134,8 @@ impl Session {
         Ok(())
     }
 
-    /// Part of a page may be settled; but without a snapshot only the whole of it, as the relay always does.
+    /// Part of a page may be settled; but without a snapshot only the whole of it, as the relay
+    /// always does.
     fn whole_pages(&self, count: usize) -> usize {
         if self.stored.snapshot.is_some() {
             return count;
@@ -153,8 +155,8 @@ impl Session {
         self.open(world);
     }
 
-    /// The store was written by a release that kept each missing seq and no snapshot: what the migration to
-    /// this one has to make of it, while writers go on.
+    /// Simulates the migration of a store that recorded each missing seq and no snapshot, while
+    /// writers continue.
     fn convert(&mut self, world: &World) {
         let may_come = |seq: &Seq| {
             let row = world.server.row(*seq);
@@ -165,7 +167,8 @@ impl Session {
         let gaps = self.stored.gaps.iter();
         let mut there = gaps.flat_map(|&(lo, hi)| world.server.rows(lo, hi));
         let now = world.server.snapshot();
-        // Shows nothing, so that all in a gap is new; but for rows of another cluster no snapshot counts.
+        // The blank snapshot makes every row in a gap new. No snapshot applies to the rows of
+        // another cluster.
         let is_foreign = there.any(|(_, row)| !now.shows(row.xid));
         let no_snapshot = is_foreign || world.has(Fault::ConvertedWithoutSnapshot);
         self.stored.snapshot = (!no_snapshot).then(|| "3:3:".parse().expect("a snapshot"));
@@ -198,7 +201,7 @@ impl Session {
         world.writers.forget_all();
     }
 
-    /// Looks whether there may be something, and reads it.
+    /// Polls, and reads a page if there may be one.
     pub(super) fn poll(&mut self, world: &mut World) -> Result<(), Broken> {
         self.others_read(world);
         self.read_ahead(world);
@@ -269,7 +272,7 @@ impl Session {
         }
     }
 
-    /// Whether something lies behind the position that a page must find.
+    /// Returns whether a page must find a row after the position.
     fn waits(&self, world: &World, bound: Seq) -> bool {
         let behind = self.reading.position() + 1;
         world.server.rows(behind, bound).next().is_some()
@@ -284,7 +287,7 @@ impl Session {
         }
     }
 
-    /// Answers whether there was anything.
+    /// Returns whether the page had rows or advanced the position.
     fn hand_out(&mut self, world: &mut World, part: Part) -> Result<bool, Broken> {
         let late = part.late.iter().filter(|row| row.message.is_some());
         let mut sent: Vec<Sent> = late.map(|row| Sent::Late(row.seq)).collect();
@@ -313,7 +316,7 @@ impl Session {
         Ok(found)
     }
 
-    /// What a key with a marker would be given now, of some stretch that was read.
+    /// Checks what the scan after a marker would return for a random range that was already read.
     fn read_again(&self, world: &mut World) -> Result<(), Broken> {
         world.others_run();
         let lo = 1 + world.random.below(self.reading.position() as usize + 1) as Seq;
@@ -342,7 +345,8 @@ impl Session {
         self.settle(world, self.sent.len());
     }
 
-    /// Settles the first `count` of what was sent. The reader may crash before it hears of it.
+    /// Settles the first `count` of what was sent. The reader may crash before it gets the
+    /// response.
     fn settle(&mut self, world: &mut World, count: usize) {
         let (mut cursor, mut late, mut settled) = (self.stored.cursor, Vec::new(), Vec::new());
         let mut half_settled = self.half_settled.clone();
@@ -420,7 +424,7 @@ impl Session {
         });
     }
 
-    /// Everybody else has ended: reads and settles until nothing is left to do.
+    /// Reads and settles until nothing is left to do. All writers must have ended.
     pub(super) fn come_to_rest(&mut self, world: &mut World) -> Result<(), Broken> {
         (self.habits.limit, self.habits.crashes) = (PageLimit::default(), usize::MAX);
         let mut idle = 0;
@@ -454,7 +458,7 @@ impl Session {
         world.promises.at_the_end(&world.server)
     }
 
-    /// Gaps are joined rather than kept without end.
+    /// Checks that merging bounds the number of gaps.
     fn check_memory(&mut self, now: Duration) -> Result<(), Broken> {
         let gaps = self.reading.gaps(now).0 as usize;
         self.gaps_most = self.gaps_most.max(gaps);

@@ -1,4 +1,4 @@
-//! The log behind a cache, which other sessions fill at other positions and times.
+//! The message table behind a cache, which other sessions fill at other positions and times.
 
 use std::collections::HashMap;
 
@@ -96,7 +96,7 @@ impl Shared {
             .insert(&asked.read_ahead(reach, taken), fetched, passed);
     }
 
-    /// Reads what the cache lacks for `ask`, and often further, as `page_short` does.
+    /// Reads what the cache lacks for `ask`, and often further, as `page::short` does.
     pub(super) async fn read_ahead(&mut self, world: &mut World, ask: &Ask<'_>) {
         let ours = |seq, _: &str| world.server.row(seq).ours;
         let lacking = self.cache.lacking(&self.reader, ask, ours);
@@ -117,7 +117,7 @@ impl Shared {
     }
 }
 
-/// Reads as `page_shared` does, or without a cache.
+/// Reads as `page::cached` does, or without a cache.
 pub(super) struct SharedLog<'a> {
     pub(super) world: &'a mut World,
     pub(super) shared: Option<&'a mut Shared>,

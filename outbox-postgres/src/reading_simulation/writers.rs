@@ -9,11 +9,11 @@ use super::server::Server;
 /// How writers behave for a while.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Traffic {
-    /// Most transactions that are at work at a time.
+    /// The most transactions that are active at a time.
     at_work: usize,
-    /// A new one begins with one step in so many.
+    /// One in this many steps begins transactions.
     begins: usize,
-    /// With so many others.
+    /// How many transactions begin in that step.
     together: usize,
     rows: &'static [usize],
     /// Most rows of one step.
@@ -21,7 +21,7 @@ pub(super) struct Traffic {
     /// How many of a hundred roll back, and how many write under savepoints.
     roll_back: usize,
     savepoints: usize,
-    /// One in so many rests for long before it ends, prepared or not.
+    /// One in this many stays idle for a long time before it ends, prepared or not.
     rests: usize,
     /// How many of a hundred belong to another database.
     elsewhere: usize,
@@ -44,7 +44,7 @@ const SHORT: Traffic = Traffic {
     tick: Duration::from_micros(400),
 };
 
-/// Every other row goes back to a savepoint: a gap each.
+/// Every second row is rolled back to a savepoint, and leaves a gap.
 const SAVEPOINTS: Traffic = Traffic {
     at_work: 8,
     rows: &[1, 600],
@@ -54,7 +54,7 @@ const SAVEPOINTS: Traffic = Traffic {
     ..SHORT
 };
 
-/// Nobody for a while, then some at once, while a transaction elsewhere holds back `xmin`.
+/// Pauses alternate with bursts, while a transaction in another database holds back `xmin`.
 const BURSTS: Traffic = Traffic {
     at_work: 5,
     begins: 40,
@@ -74,7 +74,7 @@ const TRAFFIC: [Traffic; 8] = [
         payload: 1_000,
         ..SHORT
     },
-    // Nearly everything rolls back around a few that were forgotten.
+    // Nearly all transactions roll back, while a few stay open.
     Traffic {
         at_work: 4,
         begins: 3,
@@ -107,13 +107,14 @@ const TRAFFIC: [Traffic; 8] = [
     },
 ];
 
-/// Longest time that passes with a step while nobody works.
+/// The longest step while no writer is active.
 const IDLE_TICK: Duration = Duration::from_millis(20);
 
-/// Most transactions that rest at a time.
+/// The most transactions that are idle at a time.
 const RESTING_MAX: usize = 30;
 
-/// Most steps that one rests for, by run: where nobody rests for long, there are times without any writer.
+/// The most steps for which a transaction is idle. Each run picks one. A low value gives periods
+/// without any writer.
 const RESTS: [usize; 3] = [100, 2_000, 20_000];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -137,12 +138,13 @@ struct Writer {
 
 #[derive(Debug)]
 pub(super) struct Writers {
-    /// A run has two kinds of traffic, by turns, so that each has the time to fill the books.
+    /// A run alternates between only two kinds of traffic, so that each has time to accumulate
+    /// gaps.
     kinds: [Traffic; 2],
     traffic: Traffic,
     rest_max: usize,
     at_work: Vec<Writer>,
-    /// With the step that they go on at.
+    /// Idle transactions, each with the step at which it resumes.
     resting: Vec<(usize, Writer)>,
     steps: usize,
     fault: Option<Fault>,
@@ -151,7 +153,7 @@ pub(super) struct Writers {
 impl Writers {
     pub(super) fn new(random: &mut Random, fault: Option<Fault>) -> Self {
         let kinds = match fault {
-            // Two that matter little elsewhere.
+            // These two faults rarely show under other traffic.
             Some(Fault::SinceIgnored) => [SAVEPOINTS; 2],
             Some(Fault::LocksBeforePage) => [BURSTS; 2],
             _ => [random.pick(&TRAFFIC), random.pick(&TRAFFIC)],
@@ -171,7 +173,7 @@ impl Writers {
         self.traffic = random.pick(&self.kinds);
     }
 
-    /// One step of somebody; answers how long it took.
+    /// Performs one step of a random writer, and returns its duration.
     pub(super) fn step(&mut self, server: &mut Server, random: &mut Random) -> Duration {
         self.steps += 1;
         if let Some(place) = self
@@ -253,7 +255,8 @@ impl Writers {
         }
     }
 
-    /// Everybody who holds the lock on the log comes to an end; transactions elsewhere may stay.
+    /// Ends every transaction that holds a lock on the message table. Those in other databases may
+    /// stay open.
     pub(super) fn end_all(&mut self, server: &mut Server, random: &mut Random) {
         let resting = self.resting.drain(..).map(|(_, writer)| writer);
         let all: Vec<Writer> = self.at_work.drain(..).chain(resting).collect();
@@ -265,14 +268,14 @@ impl Writers {
         }
     }
 
-    /// They were left behind on another cluster.
+    /// Drops all writers, because they stay on the old cluster.
     pub(super) fn forget_all(&mut self) {
         self.at_work.clear();
         self.resting.clear();
     }
 }
 
-/// Inserts rows, sometimes under a savepoint, and sometimes back to it again.
+/// Inserts rows, sometimes under a savepoint, and sometimes rolls back to it.
 fn write(id: u32, rows: usize, traffic: Traffic, server: &mut Server, random: &mut Random) {
     let savepoint = random.percent(traffic.savepoints);
     if savepoint {

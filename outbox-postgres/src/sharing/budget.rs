@@ -2,7 +2,8 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// The most memory that one store's cached rows take. A destination that lags by more reads them again.
+/// The most memory that one store's cached rows take. A destination that lags by more reads them
+/// again.
 const STORE_BYTES_MAX: usize = 64 << 20;
 
 /// The same for all stores together. Beyond it, a store keeps only the rows of its last statement.

@@ -48,9 +48,9 @@ pub(crate) struct Lacking {
 }
 
 impl Lacking {
-    /// Returns what a statement has covered that read on to `reach`. A seq above `taken_before`, the
-    /// sequence's value before the statement, may have been taken after the snapshot. It counts as
-    /// missing only below a row.
+    /// Returns what a statement has covered that read on to `reach`. A seq above `taken_before`,
+    /// the sequence's value before the statement, may have been taken after the snapshot. It counts
+    /// as missing only below a row.
     pub(crate) fn read_ahead(&self, reach: Seq, taken_before: Seq) -> Self {
         Self {
             after: self.after,
@@ -117,7 +117,7 @@ struct View {
     snapshot: Snapshot,
     insert_lsn: i64,
     flush_lsn: i64,
-    /// Seqs that were taken before the snapshot, and that it does not show. Sorted and apart.
+    /// Seqs that were taken before the snapshot, and that it does not show. Sorted and disjoint.
     missing: Vec<(Seq, Seq)>,
 }
 

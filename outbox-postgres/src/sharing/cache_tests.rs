@@ -1,4 +1,4 @@
-//! The limits of the cache. `reading_simulation` tests that its pages lose and reorder nothing.
+//! The limits of the cache. The simulation tests that its pages lose and reorder nothing.
 
 use outbox_core::{PageLimit, Pending, Seq};
 

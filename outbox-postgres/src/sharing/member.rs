@@ -164,7 +164,7 @@ impl Member {
         self.group.cache().lacking(&self.reader, ask, ours)
     }
 
-    /// Returns who needs the rows from `lo` through `hi`.
+    /// Returns the sessions that need the rows from `lo` through `hi`.
     pub(crate) fn company(&self, lo: Seq, hi: Seq) -> Company {
         let members = lock(&self.group.members);
         let (mut sessions, mut passed, mut patterns) = (0, Seq::MAX, BTreeSet::new());

@@ -1,10 +1,12 @@
--- Caller: committed. Locks: none. Index: message_pkey, kept_pkey and delivery_pkey over the stretch; of progress and its
--- history the newest rows.
--- $1 destination, $2 and $3 the stretch of the log, both ends included, $4 limit, $5 what was sent later is told apart.
--- What was asked for again, has a row that waits, or is behind a marker is still to be sent; the cursor and the stored
--- snapshots tell the rest, as in backlog.sql, and those of an earlier progress what was sent by then.
--- An erased message counts as discarded even if it was sent, because nobody could send it again.
--- The routes are read once, and not by their index for each message: that would take as long as all the rest.
+-- Caller: committed. Locks: none. Index: message_pkey, kept_pkey and delivery_pkey over the range;
+-- the newest rows of progress and its history.
+-- $1 destination, $2 and $3 the range of seqs, both ends included, $4 limit, $5 a time: messages
+-- that were sent after it are marked.
+-- A message is unsent if its resend is queued, its delivery record is waiting, or it follows a
+-- marker. For the others the cursor and the stored snapshots decide, and those of an earlier
+-- progress row show what was sent by $5. An erased message counts as discarded even if it was sent,
+-- because it cannot be resent. The routes are read once: an index lookup for each message would
+-- take as long as all the rest.
 with routes as materialized (
     select from_seq, to_seq, like_pattern from {schema}.route where destination = $1),
 earlier as (

@@ -1,3 +1,3 @@
 -- Caller: declare. Index: the primary key.
--- Locks: the named destinations against whoever removes or renames one.
+-- Locks: the named destinations against removal and renaming.
 select {schema}.declared_now($1)

@@ -1,4 +1,5 @@
--- Caller: declare. Locks: none, behind the declare lock. Index: destination_pkey, route_destination_idx.
+-- Caller: declare. Locks: none, under the declare lock. Index: destination_pkey,
+-- route_destination_idx.
 select d.config, d.paused,
        coalesce((select array_agg(r.pattern order by r.id) from {schema}.route r
                   where r.destination = d.name and r.to_seq is null), '{}')

@@ -1,6 +1,6 @@
 -- Caller: message, messages. Locks: none. Index: edited_pkey, request_open_idx.
--- $1 seqs, $2 most bytes of each payload: what destinations are sent in their place, and whether
--- that is still to come.
+-- $1 seqs, $2 most bytes of each payload. Returns each destination's edit, and whether it is still
+-- to be sent.
 select e.destination, e.edited_at, e.edited_by, substring(e.payload from 1 for $2::int4), e.headers,
        exists (select from {schema}.request r
                 where r.destination = e.destination and r.action = 'resend' and r.applied_at is null

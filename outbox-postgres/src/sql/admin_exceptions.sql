@@ -1,8 +1,9 @@
--- Caller: exceptions. Locks: none. Index: delivery_state_idx with a state, else delivery_pkey; the log
--- and kept by their primary keys.
--- $1 destination, $2 state (each NULL: any), $3 and $4 the seq and destination of the last row before (NULL:
--- from the first; a seq alone: behind all rows of it), $5 limit. A marker counts as a row of the state
--- parked_from; it may stand at the seq of another row, and a page never ends between the two.
+-- Caller: exceptions. Locks: none. Index: delivery_state_idx with a state, else delivery_pkey;
+-- message and kept by their primary keys.
+-- $1 destination, $2 state (each NULL: any), $3 and $4 the seq and destination of the last row
+-- before (NULL: from the first; a seq alone: after all its rows), $5 limit. A marker counts as a
+-- row of the state parked_from; it may have the seq of another row, and a page never ends between
+-- the two.
 select e.destination, e.seq, m.id, e.topic, e.key, e.state, e.attempts, e.next_attempt, e.last_error,
        e.blocks_key, m.created_at, e.updated_at
   from (select one.*

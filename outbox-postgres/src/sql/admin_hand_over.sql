@@ -1,6 +1,7 @@
 -- Caller: migrate, before migration 9. Locks: none. Index: none.
--- Release 3d6b46d split a schema among several owners, and own_all() in migration 9 gives it to one. Returns the
--- statement that does so for the next table or view, if this login may run it. The owner is chosen as in own_all().
+-- Release 3d6b46d split a schema among several owners, and own_all() in migration 9 gives it to
+-- one. Returns the statement that does so for the next table or view, if this login may run it. The
+-- owner is chosen as in own_all().
 -- Views come last, because their rules use the tables with the privileges of the view's owner.
 select format('alter table %s owner to %I', c.oid::regclass, keeper.rolname)
   from pg_class list

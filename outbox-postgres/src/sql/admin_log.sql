@@ -1,6 +1,6 @@
 -- Caller: note_log. Locks: none. Index: destination_pkey, lease_pkey, relay_pkey.
--- $1 destination: the log it was delivered to, whether that was under the address that is declared, and the
--- living relay that leads it.
+-- $1 destination: the log it was delivered to, whether that was under the address that is declared,
+-- and the live relay that leads it.
 select d.log, d.log_address is not distinct from d.config ->> 'broker',
        (select r.instance from {schema}.lease l join {schema}.relay r on r.instance = l.owner
          where l.destination = d.name

@@ -1,5 +1,6 @@
 -- Caller: message, messages. Locks: none. Index: primary keys and route_destination_idx.
--- $1 seqs, $2 their topics, $3 their keys. A row says it; else a marker; else the cursor and the gaps do.
+-- $1 seqs, $2 their topics, $3 their keys. The state comes from the delivery record, else from a
+-- marker, else from the cursor and the gaps.
 with progress as materialized (select * from {schema}.progress)
 select n.seq, d.name,
        case when e.state is not null then e.state

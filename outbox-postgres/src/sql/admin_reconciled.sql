@@ -1,3 +1,3 @@
 -- Caller: note_reconciled. Locks: the destination's row. Index: destination_pkey.
--- $1 destination, $2 what was found when its ledgers were compared.
+-- $1 destination, $2 the result of its reconciliation.
 update {schema}.destination set reconciled = $2 where name = $1

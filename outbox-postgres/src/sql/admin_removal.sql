@@ -1,5 +1,5 @@
 -- Caller: removal. Locks: none. Index: message_pkey over the backlog; delivery_pkey.
--- $1 destination: what it covers behind its cursor, and its rows that wait or are dead.
+-- $1 destination. Counts its messages after the cursor, and its waiting or dead delivery records.
 select (select count(*) from {schema}.message m
          where m.seq > coalesce((select p.cursor from {schema}.progress p where p.destination = $1), 0)
            and exists (select from {schema}.route r

@@ -1,2 +1,3 @@
--- Caller: rename. Locks: its lease and its rows. Index: primary keys. Answers the relay that still leads it.
+-- Caller: rename. Locks: its lease and its rows. Index: primary keys. Returns the relay that still
+-- leads it.
 select {schema}.rename_destination($1, $2)

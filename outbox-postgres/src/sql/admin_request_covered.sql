@@ -1,5 +1,6 @@
--- Caller: request, of messages by id that are sent again. Locks: none. Index: message_pkey, kept_pkey, delivery_pkey.
--- $1 destination, $2 seqs: those that it covers, or has a row of.
+-- Caller: request, of messages by id that are sent again. Locks: none. Index: message_pkey,
+-- kept_pkey, delivery_pkey.
+-- $1 destination, $2 seqs. Returns those that its routes cover, or that have a delivery record.
 select m.seq
   from (select seq, topic from {schema}.message where seq = any ($2::bigint[])
         union

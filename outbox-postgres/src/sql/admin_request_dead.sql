@@ -11,6 +11,6 @@ select e.seq
    and (e.state = 'dead' or ($4 and e.state = 'expired'))
    and ($2::timestamptz is null or m.created_at >= $2)
    and ($3::timestamptz is null or m.created_at < $3)
-   -- Nobody is sent what somebody has given up, though the relay has not come to that yet.
+   -- Skip messages with a discard request that the relay has not applied yet.
    and e.seq not in (select unnest(r.seqs) from {schema}.request r
                       where r.destination = $1 and r.action = 'discard' and r.applied_at is null)

@@ -1,6 +1,6 @@
--- Caller: request, of a window. Locks: none. Index: message_pkey over the stretch.
--- $1 destination, $2 since, $3 until, $4 and $5 the stretch of the log, both ends included, $6 pattern of the topic and $7
--- key (each NULL: any).
+-- Caller: request, of a window. Locks: none. Index: message_pkey over the range.
+-- $1 destination, $2 since, $3 until, $4 and $5 the range of seqs, both ends included, $6 pattern
+-- of the topic and $7 key (each NULL: any).
 select m.seq
   from (select seq, topic, key, created_at from {schema}.message where seq between $4 and $5
         union

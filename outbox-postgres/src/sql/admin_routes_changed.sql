@@ -1,3 +1,4 @@
--- Caller: declare, when a route was closed. Locks: every destination's row. Index: none, a handful of rows.
--- The sessions of all destinations know all routes: they open again, and read them anew.
+-- Caller: declare, when a route was closed. Locks: every destination's row. Index: none, a handful
+-- of rows.
+-- Every session caches all routes, so all of them must reopen.
 select {schema}.reload_destination(null)

@@ -1,5 +1,6 @@
 -- Caller: destinations, doctor. Locks: none. Index: none, a handful of rows.
--- The living relay that leads each destination; and for how long it has been as it is, or the last one silent.
+-- Returns the live relay that leads each destination, and the time since the destination's state
+-- changed or its last leader went silent.
 select d.name,
        coalesce((select array_agg(r.pattern order by r.id) from {schema}.route r
                   where r.destination = d.name and r.to_seq is null), '{}'),

@@ -1,6 +1,6 @@
 -- Caller: census. Locks: none. Index: primary keys, request_open_idx.
--- The setting is for the probes that follow. The planner cannot see how wide their ranges are: it would sort a whole
--- range to find its first rows.
+-- The setting is for the probes that follow. The planner cannot see how wide their ranges are: it
+-- would sort a whole range to find its first rows.
 select d.name, l.owner, p.cursor, case when s.is_called then s.last_value else s.last_value - 1 end,
        lower(p.gaps), upper(p.gaps) - 1, k.first, k.markers,
        (select true from {schema}.delivery e where e.destination = d.name order by e.seq limit 1) is true,

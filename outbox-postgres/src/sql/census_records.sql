@@ -1,6 +1,7 @@
 -- Caller: census. Locks: none. Index: delivery_state_idx.
 -- $1 to $4 the spans, $5 the most rows of each. The columns are those of census::Probe.
--- With a plain comparison of the state, the planner could read the primary key past every record of other states.
+-- With a plain comparison of the state, the planner could read the primary key past every record of
+-- other states.
 select r.rows, r.rows - r.later, r.later, r.first, r.through,
        case when r.rows = $5 then
             (select e.seq from {schema}.delivery e

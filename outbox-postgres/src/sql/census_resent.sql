@@ -1,6 +1,8 @@
--- Caller: census. Locks: none. Index: request_open_idx, delivery_pkey, message_pkey, kept_pkey, parked_key_pkey.
+-- Caller: census. Locks: none. Index: request_open_idx, delivery_pkey, message_pkey, kept_pkey,
+-- parked_key_pkey.
 -- $1 to $4 the spans, $5 the most rows of each. The columns are those of census::Probe.
--- The other probes count a named message that is unread, follows a marker, or has a record that waits.
+-- The other probes count a named message that is unread, follows a marker, or has a record that
+-- waits.
 with progress as materialized (select * from {schema}.progress)
 select r.rows, r.found, 0::int8, 0::int8, 0::int8, 0::int8, extract(epoch from now() - r.oldest)::float8
   from unnest($1::text[], $2::text[], $3::int8[], $4::int8[]) with ordinality s (destination, state, lo, hi, n)

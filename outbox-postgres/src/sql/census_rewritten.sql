@@ -1,5 +1,6 @@
 -- Caller: status and tallies, at the end of their snapshot. Locks: none. Index: catalogs.
--- Whether a table was rewritten, truncated or dropped since the snapshot, which then shows it empty.
+-- Whether a table was rewritten, truncated or dropped since the snapshot, which then shows it
+-- empty.
 -- pg_relation_filenode ignores the snapshot. pg_class has no index by schema, but pg_depend does.
 select exists (
     select from pg_depend d

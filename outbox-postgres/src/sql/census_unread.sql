@@ -1,6 +1,8 @@
--- Caller: census. Locks: none. Index: message_pkey of the partitions from the cursor on, and in gaps.
+-- Caller: census. Locks: none. Index: message_pkey of the partitions from the cursor on, and in
+-- gaps.
 -- $1 to $4 the spans, $5 the most rows of each. The columns are those of census::Probe.
--- A span is after the cursor, or it stands for the gaps in it. An erasure gives a record to an unread message.
+-- A span is after the cursor, or it stands for the gaps in it. An erasure gives a record to an
+-- unread message.
 with progress as materialized (select * from {schema}.progress)
 select r.rows, r.found, r.later, r.first, r.through,
        case when r.rows = $5 then

@@ -1,5 +1,7 @@
--- Caller: disk. Locks: none. Index: message_pkey and kept_pkey, one row for each destination and cause.
--- What keeps messages from being deleted: a destination, the cause, and the age of the oldest message.
+-- Caller: disk. Locks: none. Index: message_pkey and kept_pkey, one row for each destination and
+-- cause.
+-- What keeps messages from being deleted: a destination, the cause, and the age of the oldest
+-- message.
 select h.name, h.cause, extract(epoch from clock_timestamp() - m.created_at)::float8
   from (select d.name, c.cause, c.from_seq
           from {schema}.destination d

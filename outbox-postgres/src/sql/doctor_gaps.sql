@@ -1,7 +1,7 @@
 -- Caller: doctor. Locks: none. Index: none, a row for each destination.
--- Gaps open for over a minute that somebody may still fill: a transaction that writes to the log, with an xid
--- from before the last page. Others are closed, whether or not a relay has noted it. The lock table is read
--- as in holders.sql.
+-- Gaps open for over a minute that can still be filled: a transaction with an xid from before the
+-- last page writes to the message table. Other gaps are closed, whether or not a relay has recorded
+-- that. The lock table is read as in holders.sql.
 with locks as materialized (
     select locktype, database, relation, mode, pid, virtualtransaction as holder, transactionid
       from pg_locks where granted)

@@ -1,5 +1,5 @@
 -- Caller: doctor. Locks: none. Index: none.
--- Who keeps dead rows from being vacuumed, cluster-wide: the oldest of each kind, in transactions.
+-- What keeps dead rows from being vacuumed, cluster-wide: the oldest of each kind, in transactions.
 select distinct on (h.kind) h.kind, h.name, h.age, h.seconds
   from (select 'session' as kind, format('pid %s (%s in %s)', a.pid, a.usename, a.datname) as name,
                greatest(age(a.backend_xmin), age(a.backend_xid)) as age,

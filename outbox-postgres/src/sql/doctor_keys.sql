@@ -1,6 +1,6 @@
 -- Caller: doctor. Locks: none. Index: delivery_state_idx.
--- Keys that wait for an operator: a dead message blocks them. $1 how many of each destination's dead messages
--- are read. The last column is whether there may be more.
+-- Keys that wait for an operator: a dead message blocks them. $1 how many of each destination's
+-- dead messages are read. The last column is whether there may be more.
 select count(distinct (t.name, d.topic, d.key)) filter (where d.blocks_key),
        coalesce(extract(epoch from clock_timestamp() - min(d.updated_at) filter (where d.blocks_key)), 0)::float8,
        (array_agg(format('%s at %s', d.key, t.name) order by d.seq) filter (where d.blocks_key))[1],

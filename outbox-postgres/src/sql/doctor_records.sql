@@ -1,4 +1,5 @@
--- Caller: doctor. Locks: none. Index: delivery_pkey, message_pkey, kept_pkey, route_destination_idx.
+-- Caller: doctor. Locks: none. Index: delivery_pkey, message_pkey, kept_pkey,
+-- route_destination_idx.
 -- What was deleted by hand, one example of each: the message of a delivery record; the route of a
 -- destination's topic; a destination whose progress is left; the only row of a table.
 -- $1 how many of each destination's first and last records are checked.

@@ -1,6 +1,6 @@
 -- Caller: doctor. Locks: none. Index: none, catalogs.
--- Tables without a replica identity; publications that publish partitions of the message table under
--- their own names; enabled subscriptions of this database that write to the outbox.
+-- Tables without a replica identity; publications that publish partitions of the message table
+-- under their own names; enabled subscriptions of this database that write to the outbox.
 with ours as (
     select c.* from pg_class c where c.relnamespace = '{schema_in_text}'::regnamespace)
 select array(select c.oid::regclass::text from ours c

@@ -1,7 +1,7 @@
 -- Caller: doctor. Locks: none. Index: none.
--- Missing roles; functions that run with the rights of another role than the tables' owner, and that owner; functions
--- that everybody may run; tables whose rows may be hidden; whether the relay's role asks for an error rather than
--- hidden rows, and for plans of its own; the owner of the schema.
+-- Missing roles; functions that run as a role other than the tables' owner, and that owner;
+-- functions that PUBLIC may execute; tables whose rows may be hidden; whether the relay's role asks
+-- for an error rather than hidden rows, and for custom plans; the owner of the schema.
 select array(select r from unnest(array['outbox_writer', 'outbox_relay', 'outbox_operator', 'outbox_reader']) r
               where not exists (select from pg_roles where rolname = r)) as missing,
        array(select p.oid::regprocedure::text from pg_proc p

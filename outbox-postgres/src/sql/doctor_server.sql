@@ -1,6 +1,7 @@
 -- Caller: doctor. Locks: none. Index: none.
--- synchronous_commit as others have it: this connection may have set its own.
--- Neon and Aurora make commits durable in their storage service, whatever fsync and full_page_writes say.
+-- synchronous_commit is the value of other sessions: this connection may have set its own.
+-- Neon and Aurora make commits durable in their storage service, whatever fsync and
+-- full_page_writes say.
 select current_setting('server_version_num')::int, current_setting('server_version'),
        pg_is_in_recovery(), current_setting('fsync') = 'on' or own_storage,
        current_setting('full_page_writes') = 'on' or own_storage,

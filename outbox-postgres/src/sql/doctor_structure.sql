@@ -1,6 +1,6 @@
 -- Caller: doctor. Locks: none. Index: none, catalogs.
--- Among the tables that delivery needs: the unlogged ones; the rules and triggers that can replace or drop a
--- row; and the other triggers, except those of `outbox protect`.
+-- Among the tables that delivery needs: the unlogged ones; the rules and triggers that can replace
+-- or drop a row; and the other triggers, except those of `outbox protect`.
 -- Each comes with the statement that undoes it.
 with needed as (
     select c.oid, c.oid::regclass as name, c.relpersistence,

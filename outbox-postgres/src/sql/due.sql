@@ -1,5 +1,5 @@
 -- Caller: Session::due. Locks: none. Index: delivery_due_idx, edited_pkey.
--- One row more than asked for says when the next one is due. No row is before ($3, $4): see due_floor.rs.
+-- One extra row shows when the next one is due. No row is before ($3, $4): see due_floor.rs.
 select d.seq, d.state, d.attempts, d.redelivery, d.blocks_key, d.next_attempt,
        exists (select from {schema}.edited e where e.destination = $1 and e.seq = d.seq)
   from {schema}.delivery d

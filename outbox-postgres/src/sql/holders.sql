@@ -1,8 +1,9 @@
--- Caller: Session::page, for gaps that xmin did not close. Locks: none (a light lock for each part of
--- the lock table, briefly). Index: none.
--- Who may still commit a seq: every transaction that inserts holds the relation's lock from before nextval
--- to its end, and the lock on its own xid, by which it is known. PREPARE TRANSACTION renames the holder,
--- but of both locks at once: so the table is read once, and never joined with a second reading.
+-- Caller: Session::page, for gaps that xmin did not close. Locks: none (a light lock for each part
+-- of the lock table, briefly). Index: none.
+-- Returns the transactions that may still commit a seq. An inserting transaction holds the table's
+-- lock from before nextval to its end, and the lock on its own xid identifies it. PREPARE
+-- TRANSACTION renames the holder of both locks at once, so pg_locks is read once, and never joined
+-- with a second read.
 with locks as materialized (
     select locktype, database, relation, mode, virtualtransaction as holder, transactionid
       from pg_locks where granted)

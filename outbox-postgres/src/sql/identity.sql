@@ -1,4 +1,5 @@
--- Caller: Identity::read, for each session, adoption and diagnosis. Locks: none. Index: none, one row.
+-- Caller: Identity::read, for each session, adoption and diagnosis. Locks: none. Index: none, one
+-- row.
 -- $1 the server's timeline.
 select here.*, i.history, i.system, i.database, i.relation, i.timeline, i.started_at, i.places
   from (select (select system_identifier from pg_control_system()),

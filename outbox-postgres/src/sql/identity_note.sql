@@ -1,7 +1,7 @@
 -- Caller: Identity::enter, when a relay finds the store for the first time or after a restart.
 -- Locks: the one row. Index: identity_pkey.
--- $1 history $2 system $3 database $4 relation $5 timeline $6 started_at $7 places; written only if the
--- row is missing, or still has $8 history and $9 started_at. Returns a row if it was written.
+-- $1 history $2 system $3 database $4 relation $5 timeline $6 started_at $7 places; written only if
+-- the row is missing, or still has $8 history and $9 started_at. Returns a row if it was written.
 -- $10 and $11: the old and the new timeline of a failover that is to be audited, or null.
 with noted as (
     insert into {schema}.identity as i (history, system, database, relation, timeline, started_at, places)

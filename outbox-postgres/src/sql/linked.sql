@@ -1,6 +1,7 @@
--- Caller: fitness::is_linked. Locks: none. Index: pg_depend_depender_index, pg_rewrite_rel_rulename_index.
--- Whether the sequence, the rule of outgoing and the view progress belong to the tables that have the
--- outbox's names. They stay with a table that is renamed, and go with one that is dropped.
+-- Caller: preconditions::is_linked. Locks: none. Index: pg_depend_depender_index,
+-- pg_rewrite_rel_rulename_index.
+-- Whether the sequence, the rule of outgoing and the view progress belong to the tables that have
+-- the outbox's names. They stay with a table that is renamed, and go with one that is dropped.
 select exists (select from pg_depend d
                 where d.classid = 'pg_class'::regclass and d.deptype = 'i'
                   and d.objid = to_regclass('{schema_in_text}.message_seq')

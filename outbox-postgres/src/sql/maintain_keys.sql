@@ -1,2 +1,2 @@
--- Caller: maintain. Locks: rows of keys that nobody holds. Index: strict_key_pkey.
+-- Caller: maintain. Locks: rows of keys that no transaction holds. Index: strict_key_pkey.
 select {schema}.maintain_keys()

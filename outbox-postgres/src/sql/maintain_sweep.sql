@@ -1,4 +1,4 @@
--- Caller: maintain. Locks: rows that nobody needs any more. Index: one for each table with history.
+-- Caller: maintain. Locks: rows that are no longer needed. Index: one for each table with history.
 -- $1 retention in seconds.
 with expired as (
     delete from {schema}.visitor

@@ -1,6 +1,6 @@
 -- Caller: Session::open, first of all. Locks: none. Index: primary keys.
--- control_version is read before what it stands for, so that a later change is noticed.
--- counted: up to here messages that no route covers were counted, by whichever destination.
+-- control_version is read before the state that it versions, so that a later change is noticed.
+-- counted: the seq up to which some destination has counted unrouted messages.
 -- The view progress is not used, because it would read the rows of every destination.
 select l.owner, l.epoch, l.route_version, d.control_version, d.config, d.paused, d.publisher,
        (select coalesce(max(last), 0) from {schema}.unrouted) as counted,

@@ -1,6 +1,7 @@
--- Caller: questions. Locks: the rows that it answers, past those that somebody else holds. Index: prepared_undecided,
--- prepared_pkey.
--- $1 client, $2 at most so many, $3 seconds for which nobody else asks: a relay that dies leaves them to be asked then.
+-- Caller: questions. Locks: the rows that it returns, skipping locked ones. Index:
+-- prepared_undecided, prepared_pkey.
+-- $1 client, $2 limit, $3 seconds for which the claim lasts. If this relay dies, another one checks
+-- the messages after that.
 with due as materialized (
     select p.id from {schema}.prepared p
      where p.client = $1 and p.state = 'prepared' and p.next_check <= clock_timestamp()

@@ -1,7 +1,7 @@
 -- Caller: Session::settle, up to about 20 times a second. Index: primary keys.
--- Locks: the lease row, so that a takeover waits for this and this for a takeover. Null: the lease is lost, or the
--- routes were changed, and nothing was written.
--- The xid is allocated after every page this session has read, and so serves as the fence of their gaps.
+-- Locks: the lease row, so that a takeover and a settle wait for each other.
+-- Null: the lease is lost, or the routes were changed, and nothing was written.
+-- The xid is allocated after every page this session has read, and so fences their gaps.
 -- settle::in_one_trip appends a WHERE clause.
 --  $1 destination     $2 epoch           $3 route_version
 --  $4 incarnation     $5 cursor          $6 high water
@@ -12,10 +12,10 @@
 -- $20 markers: topic $21 key            $22 from_seq, or null to clear
 -- $23 requests applied
 -- $24 unrouted: topic $25 count         $26 first     $27 last
--- $28 owner: a lease that was given back is lost, though its epoch stands
--- $29 look           $30 and how far it is settled
--- $31 a seq that the session has read, $32 when its message was created: 'reused', and nothing is written, if a newer
--- message has that seq.
+-- $28 owner: a released lease is lost, although its epoch is unchanged
+-- $29 the snapshot of an unfinished scan for late rows, $30 the seq up to which it is settled
+-- $31 a seq that the session has read, $32 when its message was created. If a newer message has
+-- that seq, the result is 'reused' and nothing is written.
 select case when exists (select from {schema}.message m where m.seq = $31 and m.created_at > $32) then 'reused'
        else {schema}.settle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20,
                             $21, $22, $23, $24, $25, $26, $27, $28, $29, $30) end

@@ -1,15 +1,16 @@
--- Caller: every check of the schema, before it is read. Locks: none. Index: pg_depend_reference_index,
--- pg_shdepend_depender_index.
--- When this login is a superuser: one thing of the schema that belongs to a role with fewer rights, and that role. A
--- view, a rule or a trigger of its making would run with this login's. Whoever was granted TRIGGER can have one on a
--- table of somebody else's, so the functions behind triggers count too, and any trigger that is not the outbox's own
--- (the same list is in prepare.sql), which has no owner.
--- Both are null when there is no such schema: somebody may be about to call his own so.
+-- Caller: every check of the schema, before it is read. Locks: none. Index:
+-- pg_depend_reference_index, pg_shdepend_depender_index.
+-- If this login is a superuser, returns one object of the schema that a less privileged role owns,
+-- and that role. Its views, rules or triggers would run with this login's privileges. A role with
+-- TRIGGER can add a trigger to another role's table, so trigger functions count too. So does any
+-- trigger that is not the outbox's own (prepare.sql has the same list), which has no owner. Both
+-- columns are null if the schema does not exist, because another role could be about to give its
+-- own schema that name.
 with me as (
      select from pg_roles me where me.rolname in (current_user, session_user) and me.rolsuper limit 1),
      home as (
      select n.oid from pg_namespace n where n.nspname = {schema_literal}),
-     -- By itself, or it is looked for again for each owner.
+     -- Materialized, or it would be computed again for each owner.
      thing as materialized (
      select 'pg_namespace'::regclass::oid as class, n.oid from me cross join home n
       union all
@@ -26,7 +27,7 @@ select null::text, null::text
  union all
 select pg_describe_object(thing.class, thing.oid, 0), owner.rolname::text
   from thing
-  -- "offset 0": by the index for each thing, for the server knows little of its own catalogues.
+  -- "offset 0" forces an index lookup for each object, because the catalogs have poor statistics.
  cross join lateral (
        select o.refobjid from pg_shdepend o
         where o.dbid = (select d.oid from pg_database d where d.datname = current_database())

@@ -1,8 +1,9 @@
--- Caller: a visit, after a leader or an operator has changed something. Locks: none. Index: primary keys.
--- The columns: name, cursor, high water, whether a leader has work at or below the cursor, when the next message
--- is due, whether messages are retrying or parked, dead messages.
--- The message at the cursor is newer than the cursor if the sequence went back and has returned to it. The rule is
--- that of skipped_among().
+-- Caller: a visit, after a leader or an operator has changed something. Locks: none. Index: primary
+-- keys.
+-- The columns: name, cursor, high water, whether a leader has work at or below the cursor, when the
+-- next message is due, whether messages are retrying or parked, dead messages.
+-- The message at the cursor is newer than the cursor if the sequence went back and has returned to
+-- it. The rule is that of skipped_among().
 select d.name, p.cursor, p.high_water,
        p.cursor is null or not isempty(p.gaps)
        or exists (select from {schema}.message m

@@ -1,17 +1,18 @@
 //! The server settings that the store's statements rely on. `docs/operations/connections.md` lists
 //! them.
 //!
-//! A direct connection gets them once. Behind a pooler they would reach other clients, so there each
-//! transaction sets them for itself, in the message that begins it. No statement here returns a row.
+//! A direct connection gets them once. Behind a pooler they would reach other clients, so there
+//! each transaction sets them for itself, in the message that begins it. No statement here returns
+//! a row.
 
 /// What every transaction sets.
 ///
-/// Nothing that others have put on the search path replaces a function or an operator of the
-/// server. Commits wait for the disk, even after a reload of the server's configuration: a crash
-/// that rolled back a lease or a cursor would let two relays lead under one epoch.
+/// The search path is pinned, so that no other role can replace a built-in function or operator.
+/// Commits wait for the disk, even after a reload of the server's configuration: a crash that
+/// rolled back a lease or a cursor would let two relays lead under one epoch.
 ///
-/// A database without an encoding takes any bytes for text, and would refuse to return them as
-/// UTF-8: one such message would stop all others.
+/// A `SQL_ASCII` database accepts any bytes as text, and would refuse to return them as UTF-8: one
+/// such message would stop all others.
 macro_rules! safety {
     ($set:literal, $is_local:literal) => {
         concat!(
@@ -31,7 +32,7 @@ macro_rules! safety {
 
 /// What a transaction on a direct connection inherits.
 ///
-/// Each statement goes by primary keys, or names its range of the message table. Compiling one or
+/// Each statement uses primary keys, or names its range of the message table. Compiling one or
 /// starting workers for it takes far longer than running it. The store has its own timeouts.
 macro_rules! inherited {
     ($set:literal) => {

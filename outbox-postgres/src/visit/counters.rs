@@ -2,9 +2,9 @@
 //! databases, so an idle one needs no connection of its own.
 //!
 //! Every enqueue, migration and operator's command inserts a row. So does a timer that is new or is
-//! set to an earlier time. A backend adds its rows to the count within 10 s of becoming idle, or when
-//! it exits. A database with an open transaction has no count here, because that backend may still
-//! hold rows of an earlier one.
+//! set to an earlier time. A backend adds its rows to the count within 10 s of becoming idle, or
+//! when it exits. A database with an open transaction has no count here, because that backend may
+//! still hold rows of an earlier one.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, PoisonError, Weak};

@@ -1,9 +1,9 @@
 //! What a visit knows about cursors, gaps, requests and delivery records.
 //!
 //! Reading them costs more than the rest of a visit, and grows with the delivery records. But only
-//! a leader or an operator changes them. A leader's claim updates the lease's row, and an operator's
-//! command updates the destination's. While no lease is held and none of these rows has changed, the
-//! last result is therefore still true.
+//! a leader or an operator changes them. A leader's claim updates the lease's row, and an
+//! operator's command updates the destination's. While no lease is held and none of these rows has
+//! changed, the last result is therefore still true.
 
 use std::collections::HashMap;
 use std::time::Duration;

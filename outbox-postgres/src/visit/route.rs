@@ -11,7 +11,7 @@ use super::REUSE_MAX;
 use crate::connect::Connector;
 use crate::pooler;
 
-/// The way to one database.
+/// Opens connections to one database.
 #[derive(Debug)]
 pub(super) struct Route {
     connector: Connector,

@@ -32,8 +32,8 @@ pub(super) struct State {
     pub(super) last_seq: Seq,
     /// The server's clock, in seconds since 1970.
     pub(super) now: f64,
-    /// The transactions that wrote the rows of the destinations and leases, and the sequence's file,
-    /// which a restart replaces.
+    /// The transactions that wrote the rows of the destinations and leases, and the sequence's
+    /// file, which a restart replaces.
     pub(super) row_versions: Vec<String>,
     /// The time until the earliest timer is due.
     pub(super) timer_in: Option<Duration>,

@@ -1,4 +1,4 @@
-//! The store's connections: their limit, and how dead ones are told from slow ones.
+//! The store's connections: their limit, and how dead ones are distinguished from slow ones.
 
 mod long_failover;
 

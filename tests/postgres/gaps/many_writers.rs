@@ -26,7 +26,7 @@ async fn twenty_writers_against_a_reader_skip_nothing_and_repeat_nothing() {
             ))
         })
         .collect();
-    // For some seconds, and on a busy machine until enough was put to the test.
+    // Run for some seconds, and on a busy machine until enough messages were read.
     let begun = Instant::now();
     while begun.elapsed() < Duration::from_secs(8) || reader.messages.len() < 100 + 500 {
         assert!(begun.elapsed() < TIMEOUT, "hardly anything is written");
@@ -47,8 +47,8 @@ async fn twenty_writers_against_a_reader_skip_nothing_and_repeat_nothing() {
     in_order_for_each_writer(&reader);
 }
 
-/// Transactions of one to five messages, a third of them rolled back, some with savepoints; answers the
-/// payloads that were committed.
+/// Transactions of one to five messages, a third of them rolled back, some with savepoints. Returns
+/// the payloads that were committed.
 async fn write_at_random(url: String, writer: usize, stop: CancellationToken) -> Vec<String> {
     let mut connection = PgConnection::connect(&url).await.expect("connect");
     let mut committed = Vec::new();

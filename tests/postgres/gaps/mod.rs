@@ -1,8 +1,9 @@
-//! Gaps and fences: every way a seq can be missing, against a reader that must neither skip nor repeat.
+//! Gaps and fences: every way a seq can be missing, against a reader that must neither skip nor
+//! repeat.
 //!
-//! - `open_transactions`: what commits late.
-//! - `rollbacks`: what never comes.
-//! - `order`: what commits late goes before what was enqueued after it, however much it is.
+//! - `open_transactions`: seqs that commit late.
+//! - `rollbacks`: seqs that never commit.
+//! - `order`: late messages precede those enqueued after their commit, however many they are.
 //! - `many_writers`: all of it, at random.
 
 mod many_writers;
@@ -42,7 +43,7 @@ impl Reader {
         }
     }
 
-    /// One page, settled.
+    /// Reads one page and settles it.
     async fn turn(&mut self) {
         let page = self.session.page(self.limit).await.expect("page");
         let late = page
@@ -62,7 +63,7 @@ impl Reader {
         self.messages.extend(page.messages);
     }
 
-    /// Turns until `done`.
+    /// Reads and settles pages until `done`.
     async fn until(&mut self, what: &str, done: impl Fn(&Self) -> bool) {
         let begun = Instant::now();
         while !done(self) {
@@ -126,7 +127,7 @@ async fn connect(stage: &Stage) -> PgConnection {
         .expect("connect")
 }
 
-/// Takes 100 values: `nextval` takes an xid by itself every 32nd time, and hides what must be seen.
+/// Uses 100 seqs. Every 32nd `nextval` allocates an xid by itself, which would hide a missing xid.
 async fn warm_up(stage: &Stage) {
     stage.enqueue(messages("warm", 100)).await;
 }

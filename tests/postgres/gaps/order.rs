@@ -1,7 +1,7 @@
 //! The order of a key, where transactions are large, slow, many or forgotten.
 //!
-//! Each payload is `key/number`. A writer commits one number before it begins with the next, so each key
-//! must be read in the order of its numbers.
+//! Each payload is `key/number`. A writer commits one number before it begins with the next, so
+//! each key must be read in the order of its numbers.
 
 use std::collections::HashMap;
 
@@ -44,7 +44,7 @@ async fn one_slow_transaction_of_one_key_is_read_from_its_beginning() {
     run(&mut writer, "begin").await;
     for part in 0..30 {
         bulk(&mut writer, "k", part * 100, 100, 1).await;
-        // Until the end of the log was missing for so long that it is passed.
+        // Read until the last seqs have been missing long enough to become a gap.
         let taken = stage
             .number("select last_value from outbox.message_seq")
             .await;
@@ -106,7 +106,8 @@ async fn late_payloads_larger_than_a_page_hold_back_what_was_enqueued_after_them
     in_order(&reader);
 }
 
-/// One session enqueues, and is forgotten: nothing that others roll back may come between their messages.
+/// One transaction enqueues and stays open. Rollbacks of other writers must not reorder their
+/// messages.
 #[tokio::test]
 async fn thousands_of_rollbacks_behind_a_forgotten_transaction_reverse_no_pair() {
     let stage = Stage::new().await;
@@ -120,7 +121,7 @@ async fn thousands_of_rollbacks_behind_a_forgotten_transaction_reverse_no_pair()
         connect(&stage).await,
     );
     for pair in 0..100 {
-        // Rolled back one by one between messages that are committed: as many gaps.
+        // Rollbacks alternate with committed messages, so each leaves a gap.
         let scattered = "do $$ begin for n in 1..100 loop \
                 begin perform outbox.enqueue('t', '{}'); raise 'no'; exception when others then end; \
                 perform outbox.enqueue_bytes('t', 'noise', 'text/plain'); \

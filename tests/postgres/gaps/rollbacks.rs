@@ -1,4 +1,4 @@
-//! Seqs that never come: their gaps close, by xid or by locks, and soon.
+//! The gaps of rolled-back seqs close promptly, by xid or by locks.
 
 use std::time::{Duration, Instant};
 
@@ -141,8 +141,8 @@ async fn a_gap_that_stays_open_is_looked_at_ten_times_a_second_at_most() {
     reader.read(1).await;
     let is_old = |r: &Reader| r.last.gap_age_max > Duration::from_secs(1);
     reader.until("the gap is old", is_old).await;
-    // Load can only make the ten pauses longer. `gaps_tests.rs` checks their length to the
-    // millisecond, with time as an argument.
+    // Load can only make the ten pauses longer. The unit tests of `paging::gaps` check their length
+    // to the millisecond, with time as an argument.
     let begun = Instant::now();
     reader.turn().await;
     for _ in 0..10 {

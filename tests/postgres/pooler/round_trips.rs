@@ -115,7 +115,8 @@ async fn poll_that_reads_ahead_returns_only_flushed_messages() {
         for seq in 4..10 {
             let enqueue = "set local synchronous_commit = off; select outbox.enqueue('t', '1')";
             stage.run(enqueue).await;
-            // The insert position can lie just past a page's header, which is not flushed by itself.
+            // The insert position can lie just past a page's header, which is not flushed by
+            // itself.
             let committed = stage
                 .number("select (pg_current_wal_insert_lsn() - '0/28')::int8")
                 .await;

@@ -6,8 +6,9 @@ use outbox_tests::postgres::PgBouncer;
 
 use crate::stage::{Stage, connect};
 
-/// Gives the database unsuitable defaults. Records all settings during a heartbeat, which is a single
-/// statement, during an operator's transaction, and during the script that attaches partitions.
+/// Gives the database unsuitable defaults. Records all settings during a heartbeat, which is a
+/// single statement, during an operator's transaction, and during the script that attaches
+/// partitions.
 const RECORD: &str = "
     create table public.seen (is_pooled bool, call text, name text, setting text);
     grant insert on public.seen to public;
