@@ -2,7 +2,7 @@
 
 use outbox_core::StoreError;
 
-use crate::role::ANY_ROLE;
+use crate::schema::role::ANY_ROLE;
 
 const READ_ONLY: &str = "connect to the primary: this server is read-only. A logical subscriber \
      is read-only to the outbox until its subscription is disabled";

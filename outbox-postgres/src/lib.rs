@@ -27,74 +27,26 @@
 //! `docs/internals/gaps.md` says why a page is read the way it is.
 
 mod admin;
-mod applied;
-mod bell;
-pub mod capture;
-mod charset;
 mod connect;
-mod dead_letters;
-mod dedup;
-mod disk;
-mod doctor;
-mod due_floor;
 mod enqueue;
-mod erase;
 mod error;
-mod fitness;
-mod gaps;
-mod held;
-mod identity;
-mod in_transaction;
 mod inbox;
-mod inbox_admin;
-mod inbox_contract;
-mod inbox_install;
-mod inbox_pool;
-mod lease;
-mod lock_wait;
-mod maintain;
-mod one_trip;
-mod page;
-mod page_header;
-mod page_log;
-mod page_rows;
-mod page_shared;
-mod page_short;
-mod page_statement;
-mod payload_limit;
-mod pool;
-mod pooler;
-mod prepared;
-mod protect;
-mod reading;
-#[cfg(test)]
-mod reading_simulation;
-mod recovery;
-mod role;
-mod routes;
-mod sequence;
-mod session;
-mod session_waiting;
-mod settle;
+mod paging;
+mod read;
+mod schema;
 mod sharing;
-mod snapshot;
 mod sql;
-mod standby_wait;
-mod standbys;
-mod standing;
 mod store;
-mod timers;
-mod to_come;
-mod unrouted;
-mod unsettled;
-mod visit;
-mod wal;
 
+#[cfg(test)]
+#[path = "../tests/simulation/mod.rs"]
+mod simulation;
+
+pub use connect::standbys::{InvalidStandbys, Standbys};
 pub use connect::{ConnectionSettings, Connector};
-pub use enqueue::Outbox;
+pub use enqueue::{Outbox, capture};
 pub use inbox::PostgresInbox;
 pub use outbox_postgres_connect::{Login, PasswordCommand, PasswordProvider};
+pub use read::visit::PostgresVisitor;
 pub use sql::STATEMENTS;
-pub use standbys::{InvalidStandbys, Standbys};
 pub use store::{PostgresOptions, PostgresStore};
-pub use visit::PostgresVisitor;

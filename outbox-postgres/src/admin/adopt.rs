@@ -3,12 +3,12 @@
 use outbox_core::{Adoption, Seq, Standing, StoreError};
 use sqlx::{PgConnection, Row};
 
-use super::Desk;
+use crate::connect::pool::Loan;
 use crate::error::{OrStoreError, store_error};
-use crate::fitness;
-use crate::identity::{Identity, Known};
-use crate::pool::Loan;
-use crate::recovery::{self, Search};
+use crate::schema::admin_db::Desk;
+use crate::schema::identity::{Identity, Known};
+use crate::schema::preconditions;
+use crate::schema::recovery::{self, Search};
 use crate::sql::{
     ADMIN_ADOPT_IDENTITY, ADMIN_ADOPT_PROGRESS, ADMIN_DECLARE_LOCK, ADMIN_DESTINATIONS,
     ADMIN_PROGRESS_INSERT, ADMIN_RECOVERY, ADMIN_RELINK, ADMIN_REPAIR_RECORDS,
@@ -21,8 +21,8 @@ pub(super) async fn adoption(desk: &Desk<'_>) -> Result<Adoption, StoreError> {
     let mut tx = begin(desk).await?;
     let identity = Identity::read(&mut tx, desk.statements).await?;
     let was = |known: &Known| format!("{}, reached at {}", known.home, known.places.join(", "));
-    let is_linked = fitness::is_linked(&mut tx, desk.statements).await?;
-    let unlinked = (!is_linked).then(|| fitness::UNLINKED.to_owned());
+    let is_linked = preconditions::is_linked(&mut tx, desk.statements).await?;
+    let unlinked = (!is_linked).then(|| preconditions::UNLINKED.to_owned());
     Ok(Adoption {
         was: identity.known.as_ref().map(was),
         is: format!("{}, reached at {}", identity.here, desk.place),
@@ -88,7 +88,7 @@ pub(super) async fn adopt(desk: &Desk<'_>) -> Result<Vec<String>, StoreError> {
 
 /// Binds the sequence and the views to tables that have replaced the outbox's own.
 async fn relink(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<(), StoreError> {
-    if fitness::is_linked(tx, desk.statements).await? {
+    if preconditions::is_linked(tx, desk.statements).await? {
         return Ok(());
     }
     let relinked = desk.query(ADMIN_RELINK).execute(tx).await;
@@ -96,10 +96,10 @@ async fn relink(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<(), StoreError
         sqlx::Error::Database(error) => StoreError::Refused {
             problem: format!(
                 "{}, and the repair failed: {}",
-                fitness::UNLINKED,
+                preconditions::UNLINKED,
                 error.message()
             ),
-            cure: fitness::RELINK.to_owned(),
+            cure: preconditions::RELINK.to_owned(),
         },
         error => store_error(CONTEXT, error),
     })

@@ -5,8 +5,8 @@ use outbox_core::{AuditFilter, Decision, StoreError};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
-use super::Desk;
 use crate::error::OrStoreError;
+use crate::schema::admin_db::Desk;
 use crate::sql::ADMIN_AUDIT;
 
 /// The newest decisions that match.

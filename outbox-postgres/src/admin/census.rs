@@ -6,8 +6,8 @@ use outbox_core::{Seq, StoreError, Tally};
 use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row};
 
-use super::Desk;
 use crate::error::OrStoreError;
+use crate::schema::admin_db::Desk;
 use crate::sql::{
     CENSUS_AGES, CENSUS_DUE, CENSUS_FOLLOWERS, CENSUS_KEYS, CENSUS_OUTLINE, CENSUS_RECORDS,
     CENSUS_RESENT, CENSUS_UNREAD,

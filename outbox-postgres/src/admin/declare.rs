@@ -8,9 +8,10 @@ use sqlx::postgres::PgRow;
 use sqlx::types::Json;
 use sqlx::{AssertSqlSafe, PgConnection, Row};
 
-use super::{Desk, look};
+use super::messages;
 use crate::error::OrStoreError;
-use crate::recovery::{self, Search};
+use crate::schema::admin_db::Desk;
+use crate::schema::recovery::{self, Search};
 use crate::sql::{
     ADMIN_DECLARE_LOCK, ADMIN_DECLARED, ADMIN_DECLARED_NOW, ADMIN_DESTINATION,
     ADMIN_DESTINATION_INSERT, ADMIN_DESTINATION_UPDATE, ADMIN_FORMER, ADMIN_LAST_SEQ,
@@ -198,10 +199,10 @@ async fn first_since(
     time: DateTime<Utc>,
     last_seq: Seq,
 ) -> Result<Seq, StoreError> {
-    let from = look::seq_at(desk, tx, look::search_from(time)).await?;
+    let from = messages::seq_at(desk, tx, messages::search_from(time)).await?;
     let query = sqlx::query_scalar(AssertSqlSafe(in_schema(FIRST_NOT_BEFORE, desk.schema)));
     let query = query.persistent(false).bind(from).bind(last_seq);
-    let first = query.bind(look::clamped(time)).fetch_one(tx).await;
+    let first = query.bind(messages::clamped(time)).fetch_one(tx).await;
     first.or_store(CONTEXT)
 }
 

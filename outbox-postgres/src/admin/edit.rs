@@ -5,10 +5,10 @@ use sqlx::postgres::PgRow;
 use sqlx::types::Json;
 use sqlx::{PgConnection, Row};
 
-use super::Desk;
 use super::request::{known, leave_retry};
+use crate::enqueue::payload_limit;
 use crate::error::OrStoreError;
-use crate::payload_limit;
+use crate::schema::admin_db::Desk;
 use crate::sql::{ADMIN_EDIT, ADMIN_EDITS};
 
 /// Stores `edits` of dead or retrying messages and requests their retry, in one transaction.

@@ -3,10 +3,10 @@
 use outbox_core::{Message, StoreError, store_rules};
 use sqlx::{PgConnection, Row};
 
-use super::Desk;
-use crate::Outbox;
-use crate::charset::storable;
+use crate::connect::charset::storable;
+use crate::enqueue::Outbox;
 use crate::error::{OrStoreError, damaged};
+use crate::schema::admin_db::Desk;
 use crate::sql::{ADMIN_IMPORT_MOVE, ADMIN_IMPORT_POSITION};
 
 /// Longest name of a source: an absolute path.

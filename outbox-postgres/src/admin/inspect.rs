@@ -15,15 +15,15 @@ use sqlx::postgres::{PgArguments, PgRow};
 use sqlx::query::Query;
 use sqlx::{Postgres, Row};
 
-use super::look;
-use crate::PostgresStore;
-use crate::charset::storable_json;
+use super::messages;
+use crate::connect::charset::storable_json;
 use crate::error::OrStoreError;
-use crate::role::{OPERATOR, READER, RELAY, Takes};
+use crate::schema::role::{OPERATOR, READER, RELAY, Takes};
 use crate::sql::{
     ADMIN_AUDIT_DETAILS, ADMIN_AUDIT_LETTERS, ADMIN_AUDIT_USERS, ADMIN_EVENTS, ADMIN_MESSAGES,
     ADMIN_SAMPLE_ADD, ADMIN_SAMPLES, ADMIN_SCAN, ADMIN_SEQS_BETWEEN,
 };
+use crate::store::PostgresStore;
 
 const SEARCH: &str = "search the message table";
 
@@ -36,8 +36,8 @@ impl Inspect for PostgresStore {
         until: Option<DateTime<Utc>>,
     ) -> Result<RangeInclusive<Seq>, StoreError> {
         let query = self.desk().query(ADMIN_SEQS_BETWEEN);
-        let query = query.bind(since.map(look::clamped));
-        let query = query.bind(until.map(look::clamped));
+        let query = query.bind(since.map(messages::clamped));
+        let query = query.bind(until.map(messages::clamped));
         let range = |row: &PgRow| Ok(row.try_get(0)?..=row.try_get(1)?);
         let mut ranges = self.read_rows(SEARCH, query, range).await?;
         Ok(ranges.pop().unwrap_or(0..=0))
@@ -56,8 +56,8 @@ impl Inspect for PostgresStore {
             .bind(scan.topic.as_ref().map(TopicPattern::to_like))
             .bind(except.collect::<Vec<_>>())
             .bind(&scan.key)
-            .bind(scan.since.map(look::clamped))
-            .bind(scan.until.map(look::clamped))
+            .bind(scan.since.map(messages::clamped))
+            .bind(scan.until.map(messages::clamped))
             .bind(scan.text.as_deref().map(str::as_bytes))
             .bind(int4(Scan::TEXT_BYTES));
         let mut results = self.read_rows(SEARCH, query, scanned).await?;
@@ -78,7 +78,7 @@ impl Inspect for PostgresStore {
             let messages: sqlx::Result<Vec<_>> = rows.iter().map(stored).collect();
             let mut messages = messages.or_store(CONTEXT)?;
             let mut details: Vec<_> = messages.iter_mut().map(|m| &mut m.detail).collect();
-            look::add_deliveries(&desk, &mut tx, &mut details, payload_max).await?;
+            messages::add_deliveries(&desk, &mut tx, &mut details, payload_max).await?;
             tx.commit().await.or_store(CONTEXT)?;
             Ok(messages)
         };
@@ -108,7 +108,10 @@ impl Inspect for PostgresStore {
         &self,
         since: DateTime<Utc>,
     ) -> Result<Vec<(DateTime<Utc>, Value)>, StoreError> {
-        let query = self.desk().query(ADMIN_SAMPLES).bind(look::clamped(since));
+        let query = self
+            .desk()
+            .query(ADMIN_SAMPLES)
+            .bind(messages::clamped(since));
         let sample = |row: &PgRow| Ok((row.try_get(0)?, row.try_get(1)?));
         self.read_rows("read the history", query, sample).await
     }
@@ -201,7 +204,7 @@ fn scanned(row: &PgRow) -> sqlx::Result<Scanned> {
 
 fn stored(row: &PgRow) -> sqlx::Result<StoredMessage> {
     let payload_bytes = row.try_get::<i32, _>(8)?.unsigned_abs();
-    let mut message = StoredMessage::new(look::detail(row)?, payload_bytes.into());
+    let mut message = StoredMessage::new(messages::detail(row)?, payload_bytes.into());
     message.deliver_after = row.try_get(9)?;
     message.expires_at = row.try_get(10)?;
     Ok(message)

@@ -9,13 +9,14 @@ use outbox_core::{CommitLedger, Committed, Extent, Fate, ReconciledRun, Seq, Sto
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
+use super::messages;
 use super::request::known;
-use super::{Desk, look};
-use crate::PostgresStore;
-use crate::charset::storable_json;
+use crate::connect::charset::storable_json;
 use crate::error::{OrStoreError, damaged};
-use crate::role::{READER, RELAY, Takes};
+use crate::schema::admin_db::Desk;
+use crate::schema::role::{READER, RELAY, Takes};
 use crate::sql::{ADMIN_COMMITTED, ADMIN_EXTENT, ADMIN_NOT_DUE, ADMIN_RECONCILED};
+use crate::store::PostgresStore;
 
 const CONTEXT: &str = "read committed messages";
 
@@ -79,7 +80,7 @@ pub(super) async fn note_run(
 
 async fn extent(desk: &Desk<'_>, since: DateTime<Utc>) -> Result<Extent, StoreError> {
     let mut tx = desk.begin().await?;
-    let extent = desk.query(ADMIN_EXTENT).bind(look::search_from(since));
+    let extent = desk.query(ADMIN_EXTENT).bind(messages::search_from(since));
     let row = extent.fetch_one(&mut *tx).await.or_store(CONTEXT)?;
     let read = || {
         Ok(Extent {

@@ -6,9 +6,9 @@ use outbox_core::store_rules::check_log;
 use sqlx::Row;
 use uuid::Uuid;
 
-use super::Desk;
 use super::request::known;
 use crate::error::OrStoreError;
+use crate::schema::admin_db::Desk;
 use crate::sql::{ADMIN_LOG, ADMIN_LOG_NOTE};
 
 const CONTEXT: &str = "record the broker log's identity";

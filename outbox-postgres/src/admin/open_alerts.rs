@@ -4,9 +4,9 @@ use async_trait::async_trait;
 use outbox_core::{OpenAlert, OpenAlerts, StoreError};
 use sqlx::Row;
 
-use crate::PostgresStore;
 use crate::error::OrStoreError;
 use crate::sql::{OPEN_ALERTS, OPEN_ALERTS_SAVE};
+use crate::store::PostgresStore;
 
 const READ: &str = "read the open alerts";
 const SAVE: &str = "save the open alerts";

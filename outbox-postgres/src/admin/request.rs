@@ -7,9 +7,10 @@ use outbox_core::{RequestAction, Selection, Seq, StoreError};
 use sqlx::{PgConnection, Row};
 
 use super::declare::last_seq;
-use super::{Desk, look};
-use crate::erase::erased_among;
+use super::erase::erased_among;
+use super::messages;
 use crate::error::OrStoreError;
+use crate::schema::admin_db::Desk;
 use crate::sql::{
     ADMIN_DESTINATIONS, ADMIN_REQUEST_ASKED, ADMIN_REQUEST_COVERED, ADMIN_REQUEST_DEAD,
     ADMIN_REQUEST_IDS, ADMIN_REQUEST_INSERT, ADMIN_REQUEST_OPEN, ADMIN_REQUEST_RETRY,
@@ -185,8 +186,8 @@ async fn find(
         } => desk
             .query(ADMIN_REQUEST_DEAD)
             .bind(destination)
-            .bind(since.map(look::clamped))
-            .bind(until.map(look::clamped))
+            .bind(since.map(messages::clamped))
+            .bind(until.map(messages::clamped))
             .bind(*expired),
         Selection::Window {
             since,
@@ -194,14 +195,14 @@ async fn find(
             topic,
             key,
         } => {
-            let from = look::seq_at(desk, tx, look::search_from(*since)).await?;
+            let from = messages::seq_at(desk, tx, messages::search_from(*since)).await?;
             // Search to the end: if the clock was ahead for a while, creation times are not
             // monotonic.
             let to = last_seq(desk, tx).await?;
             let query = desk.query(ADMIN_REQUEST_WINDOW).bind(destination);
             let query = query
-                .bind(look::clamped(*since))
-                .bind(look::clamped(*until));
+                .bind(messages::clamped(*since))
+                .bind(messages::clamped(*until));
             let query = query.bind(from).bind(to);
             query
                 .bind(topic.as_ref().map(ToString::to_string))
@@ -217,13 +218,13 @@ async fn named(
     tx: &mut PgConnection,
     ids: &[uuid::Uuid],
 ) -> Result<Vec<Seq>, StoreError> {
-    let likely = look::stretch(desk, tx, ids, look::ID_TIME_SLACK).await?;
+    let likely = messages::stretch(desk, tx, ids, messages::ID_TIME_SLACK).await?;
     let found = by_ids(desk, tx, ids, likely).await?;
-    if found.len() == ids.len() || likely == look::ALL {
+    if found.len() == ids.len() || likely == messages::ALL {
         return Ok(found);
     }
     // An id's timestamp may differ from its enqueue time, so search all seqs.
-    by_ids(desk, tx, ids, look::ALL).await
+    by_ids(desk, tx, ids, messages::ALL).await
 }
 
 async fn by_ids(

@@ -11,11 +11,14 @@ use outbox_core::{
 use sqlx::postgres::PgRow;
 use sqlx::{Executor, PgConnection, Row};
 
-use super::{Desk, census, declare::last_seq, version};
+use super::census;
+use super::declare::last_seq;
+use crate::connect::pool::Loan;
+use crate::connect::server_settings::BEGIN;
 use crate::error::{OrStoreError, SNAPSHOTS_MAX, rewritten};
-use crate::pool::Loan;
+use crate::schema::admin_db::Desk;
+use crate::schema::version;
 use crate::sql::{ADMIN_RELAYS, ADMIN_STATUS, ADMIN_UNROUTED, CENSUS_REWRITTEN};
-use crate::store::BEGIN;
 
 const CONTEXT: &str = "read the status";
 

@@ -3,7 +3,9 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::{PasswordProvider, Standbys};
+use outbox_postgres_connect::PasswordProvider;
+
+use super::standbys::Standbys;
 
 /// Further settings for [`PostgresStore::connect_with`](crate::PostgresStore::connect_with).
 /// Start from [`ConnectionSettings::default`] and assign fields.

@@ -9,9 +9,9 @@ use outbox_core::{Seq, TopicPattern};
 use super::cache::{Cache, Fetched, Lacking, Reader};
 use super::flights::{Boarding, Flights, Subject};
 use super::{Origin, Tick, lock};
-use crate::gaps::EarlyFence;
-use crate::reading::{Ask, Found};
-use crate::routes::{AllRoutes, Routes};
+use crate::paging::gaps::EarlyFence;
+use crate::paging::reading::{Ask, Found};
+use crate::schema::routes::{AllRoutes, Routes};
 
 /// A statement also reads for sessions that lag by up to this many seqs. Those further back would
 /// find the rows evicted.

@@ -1,0 +1,184 @@
+//! The operator's port to the inbox: the methods of [`PostgresInbox`], with classified errors.
+
+mod applied;
+mod dead_letters;
+pub(crate) mod erase;
+mod queue;
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use chrono::{DateTime, Utc};
+use outbox_core::{
+    ConsumerFailures, ConsumerHealth, ConsumerQueue, ConsumerStatus, DeadLetter, DeadLetterContent,
+    DeadLetterFilter, Erasure, InboxAdmin, InboxAdminError, InboxError, InboxSelection, LetterEdit,
+    QueuedLetter, Sighting, Subjects,
+};
+use uuid::Uuid;
+
+use super::{PostgresInbox, code};
+
+#[async_trait]
+#[outbox_macros::outline]
+impl InboxAdmin for PostgresInbox {
+    async fn dead_letters(
+        &self,
+        filter: &DeadLetterFilter,
+    ) -> Result<Vec<DeadLetter>, InboxAdminError> {
+        Self::dead_letters(self, filter).await.map_err(classify)
+    }
+
+    async fn dead_letters_of(
+        &self,
+        consumer: &str,
+        id: Uuid,
+    ) -> Result<Vec<DeadLetter>, InboxAdminError> {
+        self.letters_of(consumer, id).await.map_err(classify)
+    }
+
+    async fn dead_letter_content(
+        &self,
+        id: i64,
+    ) -> Result<Option<DeadLetterContent>, InboxAdminError> {
+        Self::dead_letter_content(self, id).await.map_err(classify)
+    }
+
+    async fn remove_dead_letter(&self, id: i64) -> Result<bool, InboxAdminError> {
+        Self::remove_dead_letter(self, id).await.map_err(classify)
+    }
+
+    async fn redrive(
+        &self,
+        id: i64,
+        edit: Option<LetterEdit<'_>>,
+        dry_run: bool,
+    ) -> Result<QueuedLetter, InboxAdminError> {
+        self.queue_letter(id, edit, dry_run).await.map_err(classify)
+    }
+
+    async fn queues(&self) -> Result<Vec<ConsumerQueue>, InboxAdminError> {
+        self.read_queues().await.map_err(classify)
+    }
+
+    async fn queued_among(
+        &self,
+        consumer: &str,
+        ids: &[Uuid],
+    ) -> Result<Vec<Uuid>, InboxAdminError> {
+        self.find_queued(consumer, ids).await.map_err(classify)
+    }
+
+    async fn prune(&self, age: Duration) -> Result<u64, InboxAdminError> {
+        Self::prune(self, age).await.map_err(classify)
+    }
+
+    async fn unapplied_enqueue_times(
+        &self,
+    ) -> Result<Vec<(String, chrono::DateTime<chrono::Utc>)>, InboxAdminError> {
+        self.enqueue_times().await.map_err(classify)
+    }
+
+    async fn standings(&self) -> Result<Vec<ConsumerStatus>, InboxAdminError> {
+        Self::standings(self).await.map_err(classify)
+    }
+
+    async fn consumer_health(&self) -> Result<Vec<ConsumerHealth>, InboxAdminError> {
+        self.troubled().await.map_err(classify)
+    }
+
+    async fn failures(&self) -> Result<Vec<ConsumerFailures>, InboxAdminError> {
+        self.count_failures().await.map_err(classify)
+    }
+
+    async fn forgotten(
+        &self,
+        consumer: &str,
+        after: Uuid,
+        limit: u32,
+    ) -> Result<Vec<Uuid>, InboxAdminError> {
+        let ids = self.forgotten_ids(consumer, after, limit).await;
+        ids.map_err(classify)
+    }
+
+    async fn consumers(&self) -> Result<Vec<String>, InboxAdminError> {
+        Self::consumers(self).await.map_err(classify)
+    }
+
+    async fn applied(
+        &self,
+        consumer: &str,
+        since: DateTime<Utc>,
+        after: Uuid,
+        limit: u32,
+    ) -> Result<Vec<Sighting>, InboxAdminError> {
+        Self::applied(self, consumer, since, after, limit)
+            .await
+            .map_err(classify)
+    }
+
+    async fn applied_among(
+        &self,
+        consumer: &str,
+        ids: &[Uuid],
+    ) -> Result<Vec<Sighting>, InboxAdminError> {
+        self.find_applied(consumer, ids).await.map_err(classify)
+    }
+
+    async fn reaches_back(
+        &self,
+        consumer: &str,
+        time: DateTime<Utc>,
+    ) -> Result<bool, InboxAdminError> {
+        Self::reaches_back(self, consumer, time)
+            .await
+            .map_err(classify)
+    }
+
+    async fn pruned_up_to(&self, consumer: &str) -> Result<Option<DateTime<Utc>>, InboxAdminError> {
+        Self::pruned_up_to(self, consumer).await.map_err(classify)
+    }
+
+    async fn erase(&self, subjects: &Subjects, dry_run: bool) -> Result<u64, InboxAdminError> {
+        let selection = InboxSelection::new(subjects);
+        let selection = selection.map_err(|error| InboxAdminError::Other(error.into()))?;
+        let found = self.erase_selected(&selection, dry_run).await?;
+        Ok(found.erased.dead_letters)
+    }
+
+    async fn erase_selected(
+        &self,
+        selection: &InboxSelection<'_>,
+        dry_run: bool,
+    ) -> Result<Erasure, InboxAdminError> {
+        crate::inbox::admin::erase::erase(self, selection, dry_run)
+            .await
+            .map_err(classify)
+    }
+}
+
+/// The inbox's schema does not exist. Carried inside [`InboxError::Other`].
+#[derive(Debug, thiserror::Error)]
+#[error("schema {0:?} does not exist")]
+pub(crate) struct NoSchema(pub String);
+
+/// A missing privilege, with the SQL that grants it. Carried inside [`InboxError::Other`].
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct NoPrivilege(pub String);
+
+/// Classifies by SQLSTATE, because the server's messages depend on `lc_messages`.
+fn classify(error: InboxError) -> InboxAdminError {
+    let cause = match error {
+        InboxError::Outage(cause) => return InboxAdminError::Outage(cause),
+        InboxError::Other(cause) => cause,
+    };
+    match cause.downcast_ref().and_then(code).as_deref() {
+        // invalid_schema_name, undefined_table, undefined_column
+        Some("3F000" | "42P01" | "42703") => InboxAdminError::Missing(cause),
+        // insufficient_privilege
+        Some("42501") => InboxAdminError::Denied(cause),
+        _ if cause.is::<NoSchema>() => InboxAdminError::Missing(cause),
+        _ if cause.is::<NoPrivilege>() => InboxAdminError::Denied(cause),
+        _ => InboxAdminError::Other(cause),
+    }
+}

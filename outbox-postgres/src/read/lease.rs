@@ -1,0 +1,139 @@
+//! Heartbeats and leases.
+//!
+//! The store's clock is never compared. Each relay measures on its own clock how long a heartbeat
+//! has been unchanged.
+
+use outbox_core::store_rules::StoredReport;
+use outbox_core::{Beat, Board, Lease, LeaseRow, StoreError, limits};
+use sqlx::{PgConnection, Row};
+
+use crate::connect::charset::storable_json;
+use crate::error::OrStoreError;
+use crate::sql::{BEAT, CLAIM, LEASES, LEAVE, RELAYS, RELEASE, REPORT, Statements};
+
+/// Writes the heartbeat of `instance`, and reads all heartbeats and leases.
+pub(crate) async fn beat(
+    connection: &mut PgConnection,
+    statements: &Statements,
+    instance: &str,
+    place: &str,
+) -> Result<Board, StoreError> {
+    check_instance(instance)?;
+    let doing = "write the relay's heartbeat";
+    let beaten = statements
+        .query(BEAT)
+        .bind(instance)
+        .bind(place)
+        .fetch_one(&mut *connection)
+        .await
+        .or_store(doing)?;
+    let relays = statements
+        .query(RELAYS)
+        .fetch_all(&mut *connection)
+        .await
+        .or_store(doing)?;
+    let leases = statements
+        .query(LEASES)
+        .fetch_all(&mut *connection)
+        .await
+        .or_store(doing)?;
+    let instances = relays.iter().map(|row| Beat {
+        instance: row.get(0),
+        beat: row.get(1),
+    });
+    let leases = leases.iter().map(|row| LeaseRow {
+        destination: row.get(0),
+        owner: row.get(1),
+        epoch: row.get(2),
+        paused: row.get(3),
+        control_version: row.get(4),
+    });
+    Ok(Board {
+        instances: instances.collect(),
+        leases: leases.collect(),
+        now: Some(beaten.get(0)),
+    })
+}
+
+/// Stores the status report of `instance`.
+pub(crate) async fn report(
+    connection: &mut PgConnection,
+    statements: &Statements,
+    instance: &str,
+    report: &StoredReport,
+) -> Result<(), StoreError> {
+    let report = storable_json(connection, report).await.or_store("report")?;
+    let report = statements.query(REPORT).bind(instance).bind(report);
+    report.execute(connection).await.or_store("report")?;
+    Ok(())
+}
+
+/// Claims a lease, unless it has changed since it was read.
+pub(crate) async fn claim(
+    connection: &mut PgConnection,
+    statements: &Statements,
+    seen: &LeaseRow,
+    instance: &str,
+) -> Result<Option<Lease>, StoreError> {
+    check_instance(instance)?;
+    let row = statements
+        .query(CLAIM)
+        .bind(&seen.destination)
+        .bind(instance)
+        .bind(&seen.owner)
+        .bind(seen.epoch)
+        .fetch_one(connection)
+        .await
+        .or_store("claim the lease")?;
+    let epoch: Option<i64> = row.try_get(0).or_store("claim the lease")?;
+    Ok(epoch.map(|epoch| Lease {
+        destination: seen.destination.clone(),
+        owner: instance.to_owned(),
+        epoch,
+    }))
+}
+
+/// Releases a lease, unless it was lost.
+pub(crate) async fn release(
+    connection: &mut PgConnection,
+    statements: &Statements,
+    lease: &Lease,
+) -> Result<(), StoreError> {
+    statements
+        .query(RELEASE)
+        .bind(&lease.destination)
+        .bind(&lease.owner)
+        .bind(lease.epoch)
+        .execute(connection)
+        .await
+        .or_store("release the lease")?;
+    Ok(())
+}
+
+/// Deletes a relay's heartbeat row.
+pub(crate) async fn leave(
+    connection: &mut PgConnection,
+    statements: &Statements,
+    instance: &str,
+) -> Result<(), StoreError> {
+    statements
+        .query(LEAVE)
+        .bind(instance)
+        .execute(connection)
+        .await
+        .or_store("leave")?;
+    Ok(())
+}
+
+pub(crate) fn check_instance(instance: &str) -> Result<(), StoreError> {
+    let (bytes, limit) = (instance.len(), limits::NAME_BYTES_MAX);
+    if bytes == 0 || bytes > limit {
+        return Err(StoreError::Refused {
+            problem: format!(
+                "the relay's instance name is {bytes} bytes long, but must be 1 to {limit}"
+            ),
+            cure: "choose another name".to_owned(),
+        });
+    }
+    Ok(())
+}

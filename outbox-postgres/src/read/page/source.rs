@@ -1,0 +1,191 @@
+//! The message table as one session reads it: from its group's cache, or with its own statements.
+
+use std::time::Instant;
+
+use outbox_core::{PageLimit, Pending, Seq, StoreError, TopicPattern};
+
+use super::DOING;
+use super::header::Header;
+use super::rows::{Kind, LogRow, copy_rows};
+use super::statement::{LateRequest, PageRequest, Scope};
+use crate::error::damaged;
+use crate::paging::reading::{Ask, Found, LateAsk, LateFound, LateRow, Log};
+use crate::read::one_trip::session_holds;
+use crate::read::session::PostgresSession;
+use crate::read::unrouted::{self, Foreign};
+use crate::schema::routes::Routes;
+use crate::sharing::Tick;
+
+/// The reads of one page.
+pub(crate) struct SessionLog<'a> {
+    pub(crate) session: &'a mut PostgresSession,
+    /// Messages that no route covers were counted up to here.
+    pub(crate) counted: Seq,
+    /// Some rows did not come from the cache, so they may not be durable yet.
+    pub(crate) has_own_rows: bool,
+}
+
+impl SessionLog<'_> {
+    /// Runs the statement for `ask`, with the payloads of `patterns`, and passes each row on.
+    pub(crate) async fn select(
+        &mut self,
+        ask: &Ask<'_>,
+        patterns: &[TopicPattern],
+        each: impl FnMut(LogRow) + Send,
+    ) -> Result<Header, StoreError> {
+        let holds = session_holds(self.session);
+        let request = PageRequest {
+            scope: scope(self.session, &holds),
+            after: ask.after,
+            bound: ask.bound,
+            patterns,
+            look_up: ask.look_up,
+            limit: ask.limit,
+        };
+        self.copy(&request.copy(), each).await
+    }
+
+    /// Runs a statement, and checks its header. After an error the rows must not be used.
+    async fn copy(
+        &mut self,
+        sql: &str,
+        each: impl FnMut(LogRow) + Send,
+    ) -> Result<Header, StoreError> {
+        let session = &mut *self.session;
+        let watch = session.connected_for_page().await?;
+        let began = (Tick::now(), Instant::now());
+        let rows = copy_rows(&mut session.connection, sql, &mut session.interner, each);
+        let words = watch.call(rows).await?;
+        let header = Header::read(Some(words), session)?;
+        session.verified_at = began;
+        session.sequence.advance(header.taken, header.taken);
+        session.member.sequence_read(began.0, header.taken);
+        Ok(header)
+    }
+
+    /// Reads `ask` for this session only.
+    async fn alone(&mut self, ask: &Ask<'_>) -> Result<Found, StoreError> {
+        let routes = self.session.routes.clone();
+        let mut rows = Rows::new(ask.after, ask.bound, ask.limit, self.counted);
+        let patterns = routes.patterns_at(ask.after + 1);
+        let header = self
+            .select(ask, &patterns, |row| rows.take(row, &routes))
+            .await?;
+        self.session.member.read_alone();
+        self.has_own_rows = true;
+        rows.found(header, !ask.look_up.is_empty())
+    }
+}
+
+fn scope<'a>(session: &'a PostgresSession, session_holds: &'a str) -> Scope<'a> {
+    Scope {
+        schema: session.store.schema(),
+        session_holds,
+        wal_positions: session.wal.has_positions,
+    }
+}
+
+impl Log for SessionLog<'_> {
+    async fn stretch(&mut self, ask: &Ask<'_>) -> Result<Found, StoreError> {
+        match self.shared(ask).await? {
+            Some(found) => Ok(found),
+            None => self.alone(ask).await,
+        }
+    }
+
+    async fn late(&mut self, ask: &LateAsk<'_>) -> Result<LateFound, StoreError> {
+        self.has_own_rows = true;
+        let session = &*self.session;
+        let holds = session_holds(session);
+        // The destination's topics must be the same throughout the range.
+        let hi = ask.hi.min(session.routes.same_until(ask.lo));
+        let request = LateRequest {
+            scope: scope(session, &holds),
+            ask: &LateAsk { hi, ..*ask },
+            patterns: &session.routes.patterns_at(ask.lo),
+        };
+        let copy = request.copy();
+        let mut rows = Vec::new();
+        let header = self.copy(&copy, |row| rows.push(row.into_late())).await?;
+        let cut = header.first_cut();
+        Ok(LateFound {
+            rows,
+            cut: cut.or((hi < ask.hi).then_some(hi)),
+        })
+    }
+}
+
+/// The statement's result.
+struct Rows {
+    looked_up: Vec<LateRow>,
+    messages: Vec<Pending>,
+    missing: Vec<(Seq, Seq)>,
+    last: Seq,
+    /// The rows were out of order, so gaps derived from them would be wrong.
+    disordered: bool,
+    /// Messages that no route covers were counted up to here.
+    counted: Seq,
+    /// The range's messages after `counted` that are not routed to this destination, by topic.
+    foreign: Foreign,
+}
+
+impl Rows {
+    fn new(after: Seq, bound: Seq, limit: PageLimit, counted: Seq) -> Self {
+        let expected = usize::try_from(bound - after).unwrap_or(0);
+        Self {
+            looked_up: Vec::new(),
+            messages: Vec::with_capacity(expected.min(limit.rows)),
+            missing: Vec::new(),
+            last: after,
+            disordered: false,
+            counted,
+            foreign: Foreign::new(),
+        }
+    }
+
+    fn take(&mut self, row: LogRow, routes: &Routes) {
+        match row.kind {
+            Kind::LookedUp => {
+                // The routes may have differed at an earlier seq, so each row is checked.
+                let mut row = row.into_late();
+                row.message = row.message.filter(|m| routes.ours(m.seq, &m.topic));
+                self.looked_up.push(row);
+            }
+            _ => self.stretch(row),
+        }
+    }
+
+    fn stretch(&mut self, row: LogRow) {
+        let seq = row.seq;
+        if seq > self.last + 1 {
+            self.missing.push((self.last + 1, seq - 1));
+        }
+        self.disordered |= seq <= self.last;
+        self.last = self.last.max(seq);
+        let topic = row.topic.clone();
+        match row.into_pending(false) {
+            Some(message) => self.messages.push(message),
+            None if seq > self.counted => unrouted::count(&mut self.foreign, &topic, seq),
+            None => {}
+        }
+    }
+
+    fn found(self, header: Header, looks_up: bool) -> Result<Found, StoreError> {
+        if self.disordered {
+            return Err(damaged(DOING, "rows came out of order"));
+        }
+        let whole = !looks_up || header.first_cut().is_none();
+        let cut = header.last_is_cut();
+        Ok(Found {
+            snapshot: header.snapshot,
+            insert_lsn: header.insert_lsn,
+            flush_lsn: header.flush_lsn,
+            looked_up: whole.then_some(self.looked_up),
+            messages: self.messages,
+            missing: self.missing,
+            last: self.last,
+            foreign: self.foreign,
+            cut,
+        })
+    }
+}

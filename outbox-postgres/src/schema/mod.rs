@@ -1,0 +1,16 @@
+//! Facts about an installed schema, which writers, relays and operators all use.
+//!
+//! - [`version`], [`history`]: whether this binary can use the schema. [`admin_db`] begins
+//!   transactions with that check.
+//! - [`identity`]: whether the store is a copy.
+//! - [`preconditions`], [`recovery`]: whether a relay could skip messages, and the repair.
+//! - [`role`]: the role that a call needs. [`routes`]: the topics of each destination.
+
+pub(crate) mod admin_db;
+pub(crate) mod history;
+pub(crate) mod identity;
+pub(crate) mod preconditions;
+pub(crate) mod recovery;
+pub(crate) mod role;
+pub(crate) mod routes;
+pub(crate) mod version;
