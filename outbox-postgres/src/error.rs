@@ -2,7 +2,10 @@
 
 use outbox_core::StoreError;
 
-use crate::schema::role::ANY_ROLE;
+/// The hint for a privilege error, until a caller replaces it with the role that it needs.
+pub(crate) const ANY_ROLE: &str = "grant this login outbox_relay (to run a relay), outbox_operator \
+     (to declare destinations, resend, adopt or send files), outbox_writer (to enqueue) or \
+     outbox_reader (to read)";
 
 const READ_ONLY: &str = "connect to the primary: this server is read-only. A logical subscriber \
      is read-only to the outbox until its subscription is disabled";

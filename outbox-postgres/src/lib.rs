@@ -1,35 +1,34 @@
-//! The PostgreSQL store: enqueue inside your transaction, read the log, settle under a lease.
+//! The outbox and the inbox on PostgreSQL.
 //!
-//! A tour, in reading order:
+//! A service enqueues with [`Outbox`], inside its own `sqlx` transaction. Relays and operators use
+//! [`PostgresStore`], which implements [`Store`](outbox_core::Store) and
+//! [`Admin`](outbox_core::Admin). A consumer uses [`PostgresInbox`].
 //!
-//! - [`Outbox`]: the service's side, inside its own `sqlx` transaction.
-//! - [`PostgresStore`]: connections, the check, leases (`lease`); implements
-//!   [`Store`](outbox_core::Store) and [`Admin`](outbox_core::Admin) (`admin`, `doctor`,
-//!   `maintain`).
-//! - `pool`: the bounded connections, which follow the primary; `pooler`: detects PgBouncer.
-//! - [`PostgresVisitor`]: checks an idle store for work, without a pool.
-//! - `identity`: which store this is, so that a copy does not publish.
-//! - `session`: one leader's conversation. `reading` decides what is new and in which order it goes
-//!   out, by `snapshot`s and `gaps`, and `unsettled` what the store may hold of that; `page` reads
-//!   it through `page_log` (its statements in `page_statement`, its rows in `page_header` and
-//!   `page_rows`); then `settle`, `session_waiting`, `routes`, `unrouted`.
-//! - `sharing`, `page_shared`: sessions use each other's rows instead of reading them again.
-//! - `recovery`: messages that were committed below a cursor. `charset`: foreign text.
-//! - `standbys`, `standby_wait`: a page waits for standbys; `wal`: which WAL functions work.
-//! - `prepared`: messages that are enqueued once a service elsewhere has committed.
-//! - `timers`, `dedup`: named timers and enqueue once. `in_transaction` makes a service's calls.
-//! - `payload_limit`: the store's limit for payloads. `erase`: removes a subject's data.
-//! - `protect`: the triggers that reject a deletion of unsent messages.
-//! - [`capture`]: a trigger that copies the inserts of an existing outbox table.
-//! - `sql`: every statement, one file each.
-//! - [`PostgresInbox`]: the consumer's side.
+//! To follow a message through the code, read `enqueue`, `read::session`, `read::page`,
+//! `paging::reading` and `read::settle`. `docs/internals/gaps.md` proves that no page skips one.
 //!
-//! `docs/internals/gaps.md` says why a page is read the way it is.
+//! # Layers
+//! A module imports only from the rows below its own. A test checks the code against this table.
+//!
+//! | modules | purpose |
+//! |---|---|
+//! | `store` | Opens and migrates the store, and implements `Store` and `Admin` by delegating |
+//! | `admin` | The operator's side: status, repairs, doctor, erasure, retention and maintenance |
+//! | `read` | The relay's side: leases, sessions, pages, settling, and the [`PostgresVisitor`] |
+//! | `inbox` | The consumer's side: [`PostgresInbox`], its queue and its dead letters |
+//! | `enqueue` | The writer's side: [`Outbox`], dedup, timers, prepared messages and [`capture`] |
+//! | `handle` | The struct [`PostgresStore`], and [`PostgresOptions`] |
+//! | `sharing` | The cache through which the sessions of one store use each other's rows |
+//! | `paging` | Decides from gaps and snapshots what a page contains. It does no I/O |
+//! | `schema` | The schema's version, identity, roles and routes, and the repair of its sequence |
+//! | `connect` | The pool, poolers, wake-up notifications, [`Standbys`] and the server's features |
+//! | `sql`, `error` | The statements, one file each, and the conversion of errors |
 
 mod admin;
 mod connect;
 mod enqueue;
 mod error;
+mod handle;
 mod inbox;
 mod paging;
 mod read;
@@ -45,8 +44,8 @@ mod simulation;
 pub use connect::standbys::{InvalidStandbys, Standbys};
 pub use connect::{ConnectionSettings, Connector};
 pub use enqueue::{Outbox, capture};
+pub use handle::{PostgresOptions, PostgresStore};
 pub use inbox::PostgresInbox;
 pub use outbox_postgres_connect::{Login, PasswordCommand, PasswordProvider};
 pub use read::visit::PostgresVisitor;
 pub use sql::STATEMENTS;
-pub use store::{PostgresOptions, PostgresStore};

@@ -17,7 +17,7 @@ use crate::sql::{
 const CONTEXT: &str = "adopt the store";
 
 /// What [`adopt`] would do.
-pub(super) async fn adoption(desk: &Desk<'_>) -> Result<Adoption, StoreError> {
+pub(crate) async fn adoption(desk: &Desk<'_>) -> Result<Adoption, StoreError> {
     let mut tx = begin(desk).await?;
     let identity = Identity::read(&mut tx, desk.statements).await?;
     let was = |known: &Known| format!("{}, reached at {}", known.home, known.places.join(", "));
@@ -41,7 +41,7 @@ pub(super) async fn adoption(desk: &Desk<'_>) -> Result<Adoption, StoreError> {
 /// Starts a new history at this location, rewrites every destination's progress under it, and
 /// returns the destinations' names. All leases end, so the leaders resume under the new history.
 /// Sequences are advanced and skipped messages are moved first.
-pub(super) async fn adopt(desk: &Desk<'_>) -> Result<Vec<String>, StoreError> {
+pub(crate) async fn adopt(desk: &Desk<'_>) -> Result<Vec<String>, StoreError> {
     let mut tx = begin(desk).await?;
     desk.query(ADMIN_DECLARE_LOCK)
         .execute(&mut *tx)

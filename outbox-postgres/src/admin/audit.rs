@@ -10,7 +10,7 @@ use crate::schema::admin_db::Desk;
 use crate::sql::ADMIN_AUDIT;
 
 /// The newest decisions that match.
-pub(super) async fn audit(
+pub(crate) async fn audit(
     desk: &Desk<'_>,
     filter: &AuditFilter,
 ) -> Result<Vec<Decision>, StoreError> {

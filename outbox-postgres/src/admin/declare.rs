@@ -33,7 +33,7 @@ select coalesce((
      limit 1), $2 + 1)";
 
 /// Creates or updates these destinations in one transaction.
-pub(super) async fn declare(
+pub(crate) async fn declare(
     desk: &Desk<'_>,
     destinations: &[Destination],
 ) -> Result<(), StoreError> {
@@ -77,7 +77,7 @@ async fn is_declared(desk: &Desk<'_>, destinations: &[Destination]) -> Result<bo
 }
 
 /// The destinations as they were declared last.
-pub(super) async fn declared(desk: &Desk<'_>) -> Result<Vec<Destination>, StoreError> {
+pub(crate) async fn declared(desk: &Desk<'_>) -> Result<Vec<Destination>, StoreError> {
     let mut tx = desk.begin().await?;
     configs(desk.query(ADMIN_DECLARED).fetch_all(&mut *tx).await)
 }

@@ -13,7 +13,7 @@ use crate::sql::{ADMIN_EDIT, ADMIN_EDITS};
 
 /// Stores `edits` of dead or retrying messages and requests their retry, in one transaction.
 /// Returns the number of edited messages.
-pub(super) async fn edit(
+pub(crate) async fn edit(
     desk: &Desk<'_>,
     destination: &str,
     edits: &[Edit],

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashSet};
 
 use async_trait::async_trait;
-use outbox_core::{Erase, Erased, Erasure, Seq, StoreError, Subject, Subjects};
+use outbox_core::{Erase, Erased, Erasure, StoreError, Subject, Subjects};
 use outbox_migrations::in_schema;
 use serde::Deserialize;
 use sqlx::{AssertSqlSafe, PgConnection};
@@ -11,8 +11,8 @@ use uuid::Uuid;
 
 use crate::enqueue::Outbox;
 use crate::error::{OrStoreError, damaged};
+use crate::handle::PostgresStore;
 use crate::schema::role::{OPERATOR, RELAY, Takes};
-use crate::store::PostgresStore;
 
 const CONTEXT: &str = "erase";
 
@@ -23,10 +23,6 @@ const ERASE: &str = "select {schema}.erase($1::text::jsonb, $2)::text";
 const RECORD_NAME: &str = "insert into {schema}.store_name (name) select $1 \
      where not exists (select from {schema}.store_name where name = $1) \
      on conflict (one) do update set name = excluded.name";
-
-const ERASED: &str = "select seq from (select seq, content_type, expires_at from {schema}.message \
-     union all select seq, content_type, expires_at from {schema}.kept) m \
-     where seq = any ($1) and content_type = 'application/x-outbox-erased' and expires_at = 'epoch'";
 
 /// The result of the SQL function.
 #[derive(Deserialize)]
@@ -158,18 +154,4 @@ async fn call(
         counts => counts.or_store(CONTEXT)?,
     };
     serde_json::from_str(&counts).map_err(|error| damaged(CONTEXT, error.to_string()))
-}
-
-/// Returns those of `seqs` whose messages are erased.
-pub(crate) async fn erased_among(
-    connection: &mut PgConnection,
-    schema: &str,
-    seqs: &[Seq],
-) -> Result<HashSet<Seq>, StoreError> {
-    if seqs.is_empty() {
-        return Ok(HashSet::new());
-    }
-    let query = sqlx::query_scalar(AssertSqlSafe(in_schema(ERASED, schema))).persistent(false);
-    let erased: Result<Vec<Seq>, _> = query.bind(seqs).fetch_all(connection).await;
-    Ok(HashSet::from_iter(erased.or_store("find erased messages")?))
 }

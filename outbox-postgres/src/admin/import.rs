@@ -13,7 +13,7 @@ use crate::sql::{ADMIN_IMPORT_MOVE, ADMIN_IMPORT_POSITION};
 const SOURCE_BYTES_MAX: usize = 4_096;
 
 /// Enqueues `messages` and moves the position of `source`, in one transaction.
-pub(super) async fn import(
+pub(crate) async fn import(
     desk: &Desk<'_>,
     source: &str,
     from: u64,
@@ -56,7 +56,7 @@ pub(super) async fn import(
 }
 
 /// The position of `source`: 0 when it was never imported.
-pub(super) async fn import_position(desk: &Desk<'_>, source: &str) -> Result<u64, StoreError> {
+pub(crate) async fn import_position(desk: &Desk<'_>, source: &str) -> Result<u64, StoreError> {
     let mut tx = desk.begin().await?;
     let position = read(desk, &mut tx, source).await?;
     tx.commit().await.or_store("read an import's position")?;

@@ -18,12 +18,12 @@ use sqlx::{Postgres, Row};
 use super::messages;
 use crate::connect::charset::storable_json;
 use crate::error::OrStoreError;
+use crate::handle::PostgresStore;
 use crate::schema::role::{OPERATOR, READER, RELAY, Takes};
 use crate::sql::{
     ADMIN_AUDIT_DETAILS, ADMIN_AUDIT_LETTERS, ADMIN_AUDIT_USERS, ADMIN_EVENTS, ADMIN_MESSAGES,
     ADMIN_SAMPLE_ADD, ADMIN_SAMPLES, ADMIN_SCAN, ADMIN_SEQS_BETWEEN,
 };
-use crate::store::PostgresStore;
 
 const SEARCH: &str = "search the message table";
 

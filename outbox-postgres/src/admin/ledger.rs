@@ -13,10 +13,10 @@ use super::messages;
 use super::request::known;
 use crate::connect::charset::storable_json;
 use crate::error::{OrStoreError, damaged};
+use crate::handle::PostgresStore;
 use crate::schema::admin_db::Desk;
 use crate::schema::role::{READER, RELAY, Takes};
 use crate::sql::{ADMIN_COMMITTED, ADMIN_EXTENT, ADMIN_NOT_DUE, ADMIN_RECONCILED};
-use crate::store::PostgresStore;
 
 const CONTEXT: &str = "read committed messages";
 
@@ -64,7 +64,7 @@ impl CommitLedger for PostgresStore {
     }
 }
 
-pub(super) async fn note_run(
+pub(crate) async fn note_run(
     desk: &Desk<'_>,
     destination: &str,
     run: &(impl serde::Serialize + Sync),

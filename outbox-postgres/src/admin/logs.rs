@@ -15,7 +15,7 @@ const CONTEXT: &str = "record the broker log's identity";
 
 /// Compares `log` with the recorded one. Records it if there is none, or if the address has
 /// changed.
-pub(super) async fn note(desk: &Desk<'_>, destination: &str, log: Uuid) -> Result<(), StoreError> {
+pub(crate) async fn note(desk: &Desk<'_>, destination: &str, log: Uuid) -> Result<(), StoreError> {
     let mut tx = desk.begin().await?;
     known(desk, &mut tx, destination).await?;
     // If another relay records its log first, the next iteration compares with that one.

@@ -13,6 +13,7 @@ use sqlx::query::Query;
 use sqlx::{PgConnection, Postgres, Row};
 
 use crate::error::OrStoreError;
+use crate::handle::PostgresStore;
 use crate::schema::admin_db::Desk;
 use crate::schema::identity::Identity;
 use crate::schema::preconditions;
@@ -22,7 +23,6 @@ use crate::sql::{
     MAINTAIN_DEFAULT_ROWS, MAINTAIN_DROP, MAINTAIN_EMPTY, MAINTAIN_KEYS, MAINTAIN_ROTATE,
     MAINTAIN_SWEEP, Statement,
 };
-use crate::store::PostgresStore;
 
 const CONTEXT: &str = "run maintenance";
 
@@ -60,7 +60,7 @@ pub(crate) async fn within(
     policy: &Maintenance,
     max_bytes: u64,
 ) -> Result<Maintained, StoreError> {
-    let disk = crate::admin::disk::measure(&store.desk()).await?;
+    let disk = super::disk::measure(&store.desk()).await?;
     let partition_bytes = (disk.slices.len() < SMALL_PARTITIONS_MAX)
         .then_some((max_bytes / PARTITIONS_IN_LIMIT).cast_signed());
     let limit = SizeLimit {

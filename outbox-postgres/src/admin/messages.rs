@@ -29,7 +29,7 @@ const ID_TIME_NEAR: TimeDelta = TimeDelta::seconds(15);
 pub(super) const ID_TIME_SLACK: TimeDelta = TimeDelta::minutes(10);
 
 /// Delivery rows and markers that match, by seq and destination.
-pub(super) async fn exceptions(
+pub(crate) async fn exceptions(
     desk: &Desk<'_>,
     filter: &ExceptionFilter,
 ) -> Result<ExceptionPage, StoreError> {
@@ -88,7 +88,7 @@ fn exception(row: &PgRow) -> Result<ExceptionRow, StoreError> {
 }
 
 /// Returns one complete message, with its state at every destination.
-pub(super) async fn message(
+pub(crate) async fn message(
     desk: &Desk<'_>,
     id: Uuid,
 ) -> Result<Option<MessageDetail>, StoreError> {

@@ -5,8 +5,8 @@ use outbox_core::{OpenAlert, OpenAlerts, StoreError};
 use sqlx::Row;
 
 use crate::error::OrStoreError;
+use crate::handle::PostgresStore;
 use crate::sql::{OPEN_ALERTS, OPEN_ALERTS_SAVE};
-use crate::store::PostgresStore;
 
 const READ: &str = "read the open alerts";
 const SAVE: &str = "save the open alerts";

@@ -15,13 +15,13 @@ use sqlx::{PgConnection, Postgres, Row};
 use super::declare::renamed_to;
 use super::request::{self, known};
 use crate::error::OrStoreError;
+use crate::handle::PostgresStore;
 use crate::schema::admin_db::Desk;
 use crate::schema::role::{OPERATOR, READER, Takes};
 use crate::sql::{
     ADMIN_CANCEL, ADMIN_PAUSE, ADMIN_REMOVAL, ADMIN_REMOVE, ADMIN_RENAME, ADMIN_RESENDS,
     ADMIN_SERVED, ADMIN_TAKE_BACK, ADMIN_UNROUTED_FORGET, ADMIN_UNROUTED_RESEND,
 };
-use crate::store::PostgresStore;
 
 const CONTEXT: &str = "update a destination";
 

@@ -7,10 +7,10 @@ use outbox_core::{RequestAction, Selection, Seq, StoreError};
 use sqlx::{PgConnection, Row};
 
 use super::declare::last_seq;
-use super::erase::erased_among;
 use super::messages;
 use crate::error::OrStoreError;
 use crate::schema::admin_db::Desk;
+use crate::schema::erased::erased_among;
 use crate::sql::{
     ADMIN_DESTINATIONS, ADMIN_REQUEST_ASKED, ADMIN_REQUEST_COVERED, ADMIN_REQUEST_DEAD,
     ADMIN_REQUEST_IDS, ADMIN_REQUEST_INSERT, ADMIN_REQUEST_OPEN, ADMIN_REQUEST_RETRY,
@@ -32,7 +32,7 @@ pub(super) async fn count(
 }
 
 /// Queues a request for the leader of `destination`. Returns the number of selected messages.
-pub(super) async fn request(
+pub(crate) async fn request(
     desk: &Desk<'_>,
     destination: &str,
     action: RequestAction,

@@ -23,7 +23,7 @@ use crate::sql::{ADMIN_RELAYS, ADMIN_STATUS, ADMIN_UNROUTED, CENSUS_REWRITTEN};
 const CONTEXT: &str = "read the status";
 
 /// Returns the status and the tallies, from one snapshot.
-pub(super) async fn reading(desk: &Desk<'_>, depth: Depth) -> Result<Reading, StoreError> {
+pub(crate) async fn reading(desk: &Desk<'_>, depth: Depth) -> Result<Reading, StoreError> {
     for _ in 0..SNAPSHOTS_MAX {
         let mut tx = begin_snapshot(desk).await?;
         version::check(desk, &mut tx).await?;
@@ -109,7 +109,7 @@ async fn complete(
 }
 
 /// Returns the alerts that live relays report.
-pub(super) async fn alerts(desk: &Desk<'_>) -> Result<Vec<FiringAlert>, StoreError> {
+pub(crate) async fn alerts(desk: &Desk<'_>) -> Result<Vec<FiringAlert>, StoreError> {
     let mut tx = desk.begin().await?;
     let rows = desk.query(ADMIN_RELAYS).fetch_all(&mut *tx).await;
     let mut alerts = Vec::new();

@@ -12,13 +12,13 @@ use sqlx::{AssertSqlSafe, Executor, PgConnection, Row};
 use crate::enqueue::payload_limit::payload_max;
 use crate::enqueue::timers::bind;
 use crate::error::OrStoreError;
+use crate::handle::PostgresStore;
 use crate::schema::admin_db::Desk;
 use crate::schema::role::{OPERATOR, READER, Takes};
 use crate::sql::{
     ADMIN_TIMER, ADMIN_TIMER_CANCEL, ADMIN_TIMER_SET, ADMIN_TIMERS_EARLIEST, ADMIN_TIMERS_NAMED,
     ADMIN_TIMERS_SUMMARY,
 };
-use crate::store::PostgresStore;
 
 const READING: &str = "read timers";
 

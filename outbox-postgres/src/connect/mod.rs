@@ -1,4 +1,9 @@
 //! Opens the store's connections with `outbox-postgres-connect`, and classifies its errors.
+//!
+//! - [`pool`]: the bounded pool, which follows the primary. [`pooler`] detects PgBouncer.
+//! - [`settings`]: the user's settings. [`server_settings`]: those that each transaction runs with.
+//! - [`wake_up`]: `LISTEN` and `NOTIFY`. [`lock_wait`]: short, repeated waits for a table lock.
+//! - [`charset`], [`wal`], [`standbys`]: the server's encoding, WAL functions and replication.
 
 pub(crate) mod charset;
 pub(crate) mod lock_wait;

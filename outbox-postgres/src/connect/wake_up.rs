@@ -12,7 +12,6 @@ use tokio::sync::watch;
 use super::pool::{Greeting, Pool, Watch};
 use crate::error::OrStoreError;
 use crate::sql::{RING, Statements};
-use crate::store::PostgresStore;
 
 /// One for all schemas: the payload names the schema.
 const CHANNEL: &str = "outbox_ring";
@@ -36,6 +35,50 @@ pub(crate) struct Bell {
 }
 
 impl Bell {
+    /// Returns after a notification for `schema`, and whenever one may have been missed.
+    pub(crate) async fn wait(&mut self, pool: &Pool, schema: &str) -> Result<(), StoreError> {
+        if let Some(listening) = &mut self.listening {
+            let Err(error) = listening.next(pool, schema).await else {
+                self.idle_drops = 0;
+                return Ok(());
+            };
+            tracing::warn!(%error, "lost the connection for wake-up notifications; reconnecting");
+            pool.terminate(&listening.greeting);
+            self.listening = None;
+            self.idle_drops = match pool.since_check() > SUSPENDED_AFTER {
+                true => self.idle_drops + 1,
+                false => 0,
+            };
+        }
+        if self.idle_drops > 1 {
+            // Reconnecting would wake a suspended server each time. Wait for the store's next use.
+            pool.events().changed().await.ok();
+            self.idle_drops = 1;
+        }
+        let mut pause = RETRY_MIN;
+        while !pool.is_pooled() {
+            match listen(pool).await {
+                Ok(None) => {}
+                Ok(listening) => {
+                    self.listening = listening;
+                    return Ok(());
+                }
+                Err(error) if error.class() == Class::Permanent => return Err(error),
+                Err(error) => tracing::debug!(%error, "failed to {DOING}"),
+            }
+            tokio::time::sleep(pause).await;
+            pause = RETRY_MAX.min(pause * 2);
+        }
+        if !std::mem::replace(&mut self.warned_of_pooler, true) {
+            tracing::warn!(
+                "wake-up notifications do not pass a connection pooler, so a message may wait \
+                 for relay.poll_idle. Hint: connect directly, or set store.direct for a pooler in \
+                 session mode"
+            );
+        }
+        std::future::pending().await
+    }
+
     /// Closes the listener's connection.
     pub(crate) async fn close(&mut self) {
         if let Some(listening) = self.listening.take() {
@@ -59,52 +102,6 @@ struct Listening {
 pub(crate) fn ring(statements: &Statements, schema: &str) -> String {
     let ring = statements.get(RING);
     ring.as_str().replace("$1", &quote_literal(schema))
-}
-
-/// Returns after a notification for this schema, and whenever one may have been missed.
-pub(crate) async fn rung(store: &PostgresStore) -> Result<(), StoreError> {
-    let pool = store.pool();
-    let mut bell = store.bell().await;
-    if let Some(listening) = &mut bell.listening {
-        let Err(error) = listening.next(pool, store.schema()).await else {
-            bell.idle_drops = 0;
-            return Ok(());
-        };
-        tracing::warn!(%error, "lost the connection for wake-up notifications; reconnecting");
-        pool.terminate(&listening.greeting);
-        bell.listening = None;
-        bell.idle_drops = match pool.since_check() > SUSPENDED_AFTER {
-            true => bell.idle_drops + 1,
-            false => 0,
-        };
-    }
-    if bell.idle_drops > 1 {
-        // Reconnecting would wake a suspended server each time. Wait for the store's next use.
-        pool.events().changed().await.ok();
-        bell.idle_drops = 1;
-    }
-    let mut pause = RETRY_MIN;
-    while !pool.is_pooled() {
-        match listen(pool).await {
-            Ok(None) => {}
-            Ok(listening) => {
-                bell.listening = listening;
-                return Ok(());
-            }
-            Err(error) if error.class() == Class::Permanent => return Err(error),
-            Err(error) => tracing::debug!(%error, "failed to {DOING}"),
-        }
-        tokio::time::sleep(pause).await;
-        pause = RETRY_MAX.min(pause * 2);
-    }
-    if !std::mem::replace(&mut bell.warned_of_pooler, true) {
-        tracing::warn!(
-            "wake-up notifications do not pass a connection pooler, so a message may wait for \
-             relay.poll_idle. Hint: connect directly, or set store.direct for a pooler in session \
-             mode"
-        );
-    }
-    std::future::pending().await
 }
 
 impl Listening {

@@ -1,4 +1,9 @@
-//! Enqueue: the service's side, inside its own transaction.
+//! The writer's side of the store: every way in which a message enters the outbox.
+//!
+//! - [`Outbox`], [`dedup`] and [`timers`] write inside the service's own transaction.
+//! - [`prepared`] enqueues a message once a transaction in another database has committed.
+//! - [`capture`] copies the inserts of an existing table.
+//! - [`payload_limit`] reads and sets the largest allowed payload.
 
 pub mod capture;
 mod dedup;
@@ -14,7 +19,7 @@ use outbox_core::{Headers, Message, StoreError, TraceContext};
 use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection, Row};
 use uuid::Uuid;
 
-use crate::connect::wake_up;
+use crate::connect::{pooler, wake_up};
 use crate::error::OrStoreError;
 use crate::sql::{ENQUEUE, ENQUEUE_MANY, Statements};
 
@@ -155,7 +160,7 @@ impl Outbox {
         if in_doubt {
             check_transaction(tx).await?;
         }
-        let detected = self.statements.stateless().detect(tx).await;
+        let detected = pooler::detect(self.statements.stateless(), tx).await;
         detected.or_store("enqueue").map(|()| in_doubt)
     }
 

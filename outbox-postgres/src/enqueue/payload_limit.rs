@@ -8,8 +8,8 @@ use sqlx::{AssertSqlSafe, PgConnection};
 
 use super::Outbox;
 use crate::error::{OrStoreError, store_error};
+use crate::handle::PostgresStore;
 use crate::schema::role::{OPERATOR, READER, Takes};
-use crate::store::PostgresStore;
 
 const READ: &str = "read the payload limit";
 const SET: &str = "set the payload limit";

@@ -18,9 +18,9 @@ use uuid::Uuid;
 use crate::connect::charset::storable;
 use crate::connect::server_settings::BEGIN;
 use crate::error::{OrStoreError, damaged, store_error};
+use crate::handle::PostgresStore;
 use crate::schema::role::{RELAY, Takes};
 use crate::sql::{PREPARE, PREPARED_CLAIM, PREPARED_DECIDE, PREPARED_PUT_OFF, PREPARED_UNDECIDED};
-use crate::store::PostgresStore;
 
 /// How long a call waits for a lock. Other clients need its connection, and a transaction may hold
 /// a key of a strict topic for hours.

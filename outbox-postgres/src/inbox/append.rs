@@ -7,7 +7,7 @@ use sqlx::{AssertSqlSafe, Row};
 
 use super::code;
 use crate::error::store_error;
-use crate::store::PostgresStore;
+use crate::handle::PostgresStore;
 
 /// Behind a pooler the call is in a transaction. The timeout ends it if this relay freezes, because
 /// it would keep its locks from the next relay and from the consumer.

@@ -2,6 +2,10 @@
 //!
 //! Everything happens in the consumer's transaction, which is READ COMMITTED: an `accept` that
 //! meets a concurrent transaction with the same id waits for it, and then sees what it did.
+//!
+//! - [`contract`]: a consumer's calls. [`append`]: a relay's writes to a consumer's queue.
+//! - [`install`]: the tables and functions. [`pool`]: the connections.
+//! - [`consumers`]: status reports. [`admin`]: the operator's side.
 
 mod admin;
 mod append;
@@ -28,7 +32,8 @@ use uuid::Uuid;
 
 use crate::connect::charset::Charset;
 use crate::connect::pool::Pool;
-use crate::connect::pooler::Stateless;
+use crate::connect::pooler;
+use crate::sql::Stateless;
 use contract::CLAIM;
 use pool::OwnTx;
 
@@ -198,7 +203,7 @@ impl PostgresInbox {
     }
 
     pub(crate) async fn detect_pooler(&self, tx: &mut PgConnection) -> Result<(), InboxError> {
-        let detected = self.stateless.detect(tx).await;
+        let detected = pooler::detect(&self.stateless, tx).await;
         detected.map_err(|error| self.noted(error))
     }
 

@@ -4,7 +4,9 @@
 //! [`unsettled`] decides what a settle may store. `read::page` runs the statements, and
 //! `tests/simulation/` runs this code against a simulated server.
 
+pub(crate) mod foreign;
 pub(crate) mod gaps;
+pub(crate) mod ranges;
 pub(crate) mod reading;
 pub(crate) mod snapshot;
 pub(crate) mod unread;

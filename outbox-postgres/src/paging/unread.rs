@@ -3,8 +3,8 @@
 
 use outbox_core::Seq;
 
+use super::ranges::write_ranges;
 use super::snapshot::Snapshot;
-use crate::read::session::write_ranges;
 
 /// Rows in these gaps that the snapshot does not show.
 #[derive(Debug, Default)]

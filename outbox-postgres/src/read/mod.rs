@@ -2,7 +2,7 @@
 //!
 //! - [`lease`]: heartbeats and leases.
 //! - [`session`]: a leader's state for one destination. It polls in [`sequence`], reads in [`page`]
-//!   and writes in [`settle`].
+//!   and writes in [`settle`]. [`recovery`] checks the sequence when it opens.
 //! - [`waiting`]: due, parked and requested messages, with [`due_floor`] and [`held`].
 //! - [`unrouted`]: counts the messages that no route covers.
 //! - [`standby_wait`]: holds a page back until standbys have it.
@@ -14,10 +14,11 @@ mod held;
 pub(crate) mod lease;
 mod one_trip;
 mod page;
+mod recovery;
 mod sequence;
 pub(crate) mod session;
 mod settle;
 mod standby_wait;
-pub(crate) mod unrouted;
+mod unrouted;
 pub(crate) mod visit;
 mod waiting;

@@ -20,6 +20,7 @@ use uuid::Uuid;
 
 use super::due_floor::DueFloor;
 use super::page::rows::Interner;
+use super::recovery::recover_for_session;
 use super::sequence::{self, Sequence};
 use super::standby_wait::{self, StandbyWait};
 use super::{held, one_trip, page, settle, waiting};
@@ -27,7 +28,9 @@ use crate::connect::pool::{Lane, Loan, Watch};
 use crate::connect::standbys::Standbys;
 use crate::connect::wal::Wal;
 use crate::error::{OrStoreError, damaged};
+use crate::handle::PostgresStore;
 use crate::paging::gaps::EarlyFence;
+use crate::paging::ranges::read_ranges;
 use crate::paging::reading::{Reading, Stored};
 use crate::paging::snapshot::Snapshot;
 use crate::paging::unsettled::Look;
@@ -37,7 +40,6 @@ use crate::schema::recovery::{self, SequenceWatch};
 use crate::schema::routes::{AllRoutes, Routes};
 use crate::sharing::{Member, Origin, Tick};
 use crate::sql::{OPEN_KEYS, OPEN_LEASE, OPEN_SESSION};
-use crate::store::PostgresStore;
 
 /// What a leader knows about its destination.
 pub(crate) struct PostgresSession {
@@ -105,7 +107,7 @@ impl PostgresSession {
         if store.standbys().is_some() {
             Standbys::check(connection, statements).await?;
         }
-        let resets = recovery::recover_for_session(store, connection, &incarnation, asked).await?;
+        let resets = recover_for_session(store, connection, &incarnation, asked).await?;
         let state = LeaseState::read(store, connection, lease).await?;
         state.check(lease)?;
         if state.lacks_route {
@@ -470,28 +472,6 @@ fn read_reading(row: &PgRow, cursor: Seq) -> sqlx::Result<Option<Stored>> {
     }))
 }
 
-/// Parses an `int8multirange`, such as `{[1,6),[7,8)}`, into inclusive ranges.
-fn read_ranges(text: &str) -> Option<Vec<(Seq, Seq)>> {
-    let inner = text.strip_prefix('{')?.strip_suffix('}')?;
-    let ranges = inner.split_terminator(')').map(|range| {
-        let (lo, end) = range
-            .trim_start_matches(',')
-            .strip_prefix('[')?
-            .split_once(',')?;
-        Some((lo.parse().ok()?, end.parse::<Seq>().ok()? - 1))
-    });
-    ranges.collect()
-}
-
-/// Formats inclusive ranges as an `int8multirange`.
-pub(crate) fn write_ranges(ranges: &[(Seq, Seq)]) -> String {
-    let ranges: Vec<String> = ranges
-        .iter()
-        .map(|(lo, hi)| format!("[{lo},{hi}]"))
-        .collect();
-    format!("{{{}}}", ranges.join(","))
-}
-
 async fn read_keys(
     store: &PostgresStore,
     connection: &mut PgConnection,
@@ -514,18 +494,4 @@ async fn read_keys(
         marker: row.get(4),
     };
     Ok(rows.iter().map(key).collect())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn ranges_are_read_as_the_server_writes_them() {
-        assert_eq!(read_ranges("{}"), Some(Vec::new()));
-        assert_eq!(read_ranges("{[1,6),[7,8)}"), Some(vec![(1, 5), (7, 7)]));
-        assert_eq!(read_ranges("{(,5)}"), None);
-        assert_eq!(write_ranges(&[(1, 5), (7, 7)]), "{[1,5],[7,7]}");
-        assert_eq!(write_ranges(&[]), "{}");
-    }
 }

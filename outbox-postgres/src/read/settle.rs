@@ -7,13 +7,14 @@ use outbox_core::{Exception, Seq, Settlement, StoreError, Unrouted};
 use outbox_migrations::quote_literal;
 use sqlx::Row;
 
-use super::session::{PostgresSession, write_ranges};
+use super::session::PostgresSession;
 use super::{held, one_trip};
-use crate::admin::erase::erased_among;
 use crate::connect::charset::Charset;
 use crate::error::{OrStoreError, damaged};
 use crate::paging::gaps::EarlyFence;
+use crate::paging::ranges::write_ranges;
 use crate::paging::reading::Stored;
+use crate::schema::erased::erased_among;
 use crate::schema::recovery::went_back;
 use crate::sharing::Tick;
 use crate::sql::{OPEN_LEASE, SETTLE, with_literals};

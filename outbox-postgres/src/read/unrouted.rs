@@ -1,6 +1,5 @@
 //! Finds the messages of a page that no route covers, and decides which destination counts them.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -9,6 +8,7 @@ use sqlx::Row;
 
 use super::session::PostgresSession;
 use crate::error::OrStoreError;
+use crate::paging::foreign::Foreign;
 use crate::schema::routes::AllRoutes;
 use crate::sharing::Tick;
 use crate::sql::COUNTER;
@@ -16,25 +16,6 @@ use crate::sql::COUNTER;
 /// How long a session relies on another destination to count unrouted messages before it checks
 /// again. That destination's leader counts as alive for much longer.
 const COUNTER_PERIOD: Duration = Duration::from_secs(1);
-
-/// Messages of other topics than a session's own, by topic.
-pub(crate) type Foreign = BTreeMap<Arc<str>, Unrouted>;
-
-pub(crate) fn count(topics: &mut Foreign, topic: &Arc<str>, seq: Seq) {
-    let Some(known) = topics.get_mut(topic) else {
-        let first = Unrouted {
-            topic: topic.to_string(),
-            count: 1,
-            first: seq,
-            last: seq,
-        };
-        topics.insert(topic.clone(), first);
-        return;
-    };
-    known.count += 1;
-    known.first = known.first.min(seq);
-    known.last = known.last.max(seq);
-}
 
 /// Returns the foreign topics that no destination covers. Routes may have been added since they
 /// were read, so they are read again before a topic counts as unrouted.

@@ -9,7 +9,6 @@ use crate::connect::pool::{Loan, Pool};
 use crate::connect::standbys::Standbys;
 use crate::error::OrStoreError;
 use crate::sql::{ADMIN_ACTOR, Statement, Statements};
-use crate::store::PostgresStore;
 
 /// Access to one schema of one database, for infrequent statements.
 pub(crate) struct Desk<'a> {
@@ -19,23 +18,8 @@ pub(crate) struct Desk<'a> {
     pub(crate) place: &'a str,
     pub(crate) statements: &'a Statements,
     pub(crate) standbys: Option<&'a Standbys>,
-    actor: Option<&'a str>,
-    audit_detail: Option<&'a str>,
-}
-
-impl PostgresStore {
-    /// Returns the access for infrequent calls, such as those of operators.
-    pub(crate) fn desk(&self) -> Desk<'_> {
-        Desk {
-            pool: self.pool(),
-            schema: self.schema(),
-            place: self.place(),
-            statements: self.statements(),
-            standbys: self.standbys(),
-            actor: self.actor.as_deref(),
-            audit_detail: self.audit_detail.as_deref(),
-        }
-    }
+    pub(crate) actor: Option<&'a str>,
+    pub(crate) audit_detail: Option<&'a str>,
 }
 
 impl Desk<'_> {

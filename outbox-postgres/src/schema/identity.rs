@@ -32,10 +32,10 @@ use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row};
 use uuid::Uuid;
 
+use super::admin_db::Desk;
 use crate::connect::wal::{UNKNOWN_TIMELINE, Wal};
 use crate::error::{OrStoreError, damaged};
 use crate::sql::{IDENTITY, IDENTITY_LEASE, IDENTITY_NOTE, IDENTITY_UPGRADED, Statements};
-use crate::store::PostgresStore;
 
 const CONTEXT: &str = "read the store's identity";
 
@@ -218,11 +218,11 @@ impl Identity {
 
 /// Implements [`Store::diverged`](outbox_core::Store::diverged).
 pub(crate) async fn diverged(
-    store: &PostgresStore,
+    desk: &Desk<'_>,
     lease: &Lease,
     incarnation: &str,
 ) -> Result<bool, StoreError> {
-    let (desk, doing) = (store.desk(), "start a new history");
+    let doing = "start a new history";
     let mut tx = desk.begin_anywhere().await?;
     // A newer epoch at the broker proves nothing if another relay has claimed the lease.
     let leads = desk.query(IDENTITY_LEASE).bind(&lease.destination);

@@ -5,8 +5,10 @@
 //! - [`identity`]: whether the store is a copy.
 //! - [`preconditions`], [`recovery`]: whether a relay could skip messages, and the repair.
 //! - [`role`]: the role that a call needs. [`routes`]: the topics of each destination.
+//! - [`erased`]: which messages an erasure has emptied.
 
 pub(crate) mod admin_db;
+pub(crate) mod erased;
 pub(crate) mod history;
 pub(crate) mod identity;
 pub(crate) mod preconditions;

@@ -13,9 +13,7 @@ use sqlx::{PgConnection, Row};
 
 use crate::connect::lock_wait::is_lock_timeout;
 use crate::error::store_error;
-use crate::sharing::{Recovery, Tick};
 use crate::sql::{RECOVER, Statements};
-use crate::store::PostgresStore;
 
 /// How many of the newest settled messages a relay checks.
 const DEPTH: i64 = 5_000;
@@ -61,35 +59,6 @@ pub(crate) async fn recover(
     })
 }
 
-/// Runs [`recover`] for a session whose opening was requested at `asked`, unless another session
-/// has begun and finished it since. Sessions that queue for a connection thus need one search
-/// together.
-pub(crate) async fn recover_for_session(
-    store: &PostgresStore,
-    connection: &mut PgConnection,
-    incarnation: &str,
-    asked: Tick,
-) -> Result<SequenceWatch, StoreError> {
-    let (began, generation) = (Tick::now(), store.pool().generation());
-    let is_here =
-        |done: &Recovery| done.incarnation == incarnation && done.generation == generation;
-    if let Some(done) = store.sharing().recovery_since(asked).filter(is_here) {
-        return Ok(done.watch);
-    }
-    let watch = recover(connection, store.statements(), Search::Sample).await;
-    let watch = watch.map_err(failed)?;
-    // Behind a pooler a repair is not committed yet, and may still be rolled back.
-    if !watch.repaired {
-        store.sharing().recovered(Recovery {
-            began,
-            incarnation: incarnation.to_owned(),
-            generation,
-            watch: watch.clone(),
-        });
-    }
-    Ok(watch)
-}
-
 /// Converts an error of [`recover`].
 pub(crate) fn failed(error: sqlx::Error) -> StoreError {
     let database = error.as_database_error();
@@ -128,7 +97,7 @@ pub(crate) struct SequenceWatch {
     /// The sequence's file and the message table's OID when the session opened.
     file: Option<i64>,
     /// The sequence was repaired then.
-    repaired: bool,
+    pub(crate) repaired: bool,
     /// The last message that was read before the previous settle, or else the first page's last.
     oldest: Option<Anchor>,
     newest: Option<Anchor>,

@@ -4,11 +4,7 @@ use outbox_core::StoreError;
 use outbox_migrations::quote_identifier;
 
 use crate::connect::pool::Pool;
-
-/// The hint for a privilege error, until a caller replaces it with the role that it needs.
-pub(crate) const ANY_ROLE: &str = "grant this login outbox_relay (to run a relay), outbox_operator \
-     (to declare destinations, resend, adopt or send files), outbox_writer (to enqueue) or \
-     outbox_reader (to read)";
+use crate::error::ANY_ROLE;
 
 /// A role, and what it is for.
 #[derive(Clone, Copy, Debug)]

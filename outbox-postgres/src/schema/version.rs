@@ -5,8 +5,7 @@ use sqlx::{PgConnection, PgExecutor, Row};
 
 use super::admin_db::Desk;
 use super::history;
-use super::role::ANY_ROLE;
-use crate::error::OrStoreError;
+use crate::error::{ANY_ROLE, OrStoreError};
 use crate::sql::{self, ADMIN_HAS_VERSION, STRANGERS, TRUST};
 
 /// Checks, inside the caller's transaction, that this binary can use the schema. Returns the

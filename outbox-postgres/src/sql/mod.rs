@@ -3,11 +3,13 @@
 //! Each file's header names its callers, its locks and its indexes. A test prepares every file
 //! against a migrated database.
 
+mod stateless;
+
 use sqlx::postgres::PgArguments;
 use sqlx::query::Query;
 use sqlx::{AssertSqlSafe, Postgres, SqlSafeStr, SqlStr};
 
-use crate::connect::pooler::Stateless;
+pub(crate) use stateless::Stateless;
 
 /// One of the files below `sql/`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,6 +18,7 @@ pub(crate) struct Statement(usize);
 macro_rules! statements {
     ($($name:ident = $file:literal;)*) => {
         /// Name and text of every file, with `{schema}` where the schema goes.
+        #[doc(hidden)]
         pub const STATEMENTS: &[(&str, &str)] =
             &[$(($file, include_str!(concat!($file, ".sql")))),*];
 

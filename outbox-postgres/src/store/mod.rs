@@ -1,7 +1,8 @@
 //! Opens and migrates the store, and implements its ports by delegating to the layers below.
 
+mod admin;
 mod dump;
-pub(crate) mod migrate;
+mod migrate;
 
 use std::sync::Arc;
 
@@ -10,87 +11,24 @@ use outbox_core::census::Depth;
 use outbox_core::store_rules::StoredReport;
 use outbox_core::{
     Backlog, Board, Counting, FiringAlert, InboxAdmin, Lease, LeaseRow, Maintained, Maintenance,
-    RelayReport, Session, Store, StoreError, Tally, limits,
+    RelayReport, Session, Store, StoreError, Tally,
 };
-use sqlx::PgPool;
-use sqlx::postgres::PgPoolOptions;
-use tokio::sync::{Mutex, MutexGuard};
 
 use crate::admin::{maintain, status};
-use crate::connect::pool::{Lane, Pool, Watch};
+use crate::connect::pool::{Lane, Pool};
 use crate::connect::standbys::Standbys;
-use crate::connect::wake_up::{self, Bell};
-use crate::connect::{ConnectionSettings, Connector};
+use crate::connect::{ConnectionSettings, Connector, wake_up};
+use crate::enqueue::timers;
 use crate::error::OrStoreError;
+use crate::handle::{PostgresOptions, PostgresStore, check_schema_name};
 use crate::inbox::PostgresInbox;
 use crate::read::lease;
 use crate::read::session::PostgresSession;
 use crate::schema::role::{RELAY, Takes};
 use crate::schema::{identity, preconditions};
-use crate::sharing::Sharing;
-use crate::sql::{Statement, Statements};
-
-/// How to reach the store.
-#[derive(Clone)]
-pub struct PostgresOptions {
-    /// `postgres://user:password@host:port/database?sslmode=…`.
-    pub url: String,
-    /// The schema that holds the outbox; default `outbox`. At most 63 bytes.
-    pub schema: String,
-    /// Never keeps prepared statements or settings on a connection, as a pooler in transaction mode
-    /// requires. Default `false`, which detects a pooler. `true` is a little slower without one.
-    pub pooled: bool,
-}
-
-impl Default for PostgresOptions {
-    fn default() -> Self {
-        Self {
-            url: String::new(),
-            schema: "outbox".to_owned(),
-            pooled: false,
-        }
-    }
-}
-
-impl std::fmt::Debug for PostgresOptions {
-    /// Without the url, which may hold a password.
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("PostgresOptions")
-            .field("schema", &self.schema)
-            .field("pooled", &self.pooled)
-            .finish_non_exhaustive()
-    }
-}
-
-/// An outbox in a PostgreSQL database. Cheap to clone; clones share their connections.
-#[derive(Clone, Debug)]
-pub struct PostgresStore {
-    inner: Arc<Inner>,
-    /// The dashboard user whom the audit log records beside the login.
-    pub(crate) actor: Option<Arc<str>>,
-    /// What the audit log records of a repair: its cause and its patch.
-    pub(crate) audit_detail: Option<Arc<str>>,
-}
-
-#[derive(Debug)]
-struct Inner {
-    schema: String,
-    statements: Arc<Statements>,
-    pool: Pool,
-    standbys: Option<Standbys>,
-    /// Stays empty unless a consumer runs on [`PostgresStore::inbox`], which needs sqlx's pool.
-    consumer_pool: PgPool,
-    bell: Mutex<Bell>,
-    sharing: Sharing,
-    /// See [`outbox_core::Store::set_name`].
-    name: std::sync::OnceLock<String>,
-}
+use crate::sql::Statements;
 
 impl PostgresStore {
-    pub(crate) fn name(&self) -> Option<&str> {
-        self.inner.name.get().map(String::as_str)
-    }
-
     /// Opens one connection, so that a wrong URL fails early. The schema need not exist yet:
     /// `migrate` creates it.
     ///
@@ -118,23 +56,8 @@ impl PostgresStore {
         }
         let statements = Arc::new(statements);
         let pool = Pool::connect(connector, statements.clone(), &settings).await?;
-        let consumer_pool = PgPoolOptions::new()
-            .max_connections(pool.size())
-            .connect_lazy_with(pool.connect_options().clone());
-        Ok(Self {
-            actor: None,
-            audit_detail: None,
-            inner: Arc::new(Inner {
-                schema: options.schema,
-                statements,
-                pool,
-                standbys: settings.wait_for_standbys,
-                consumer_pool,
-                bell: Mutex::default(),
-                sharing: Sharing::default(),
-                name: std::sync::OnceLock::new(),
-            }),
-        })
+        let standbys = settings.wait_for_standbys;
+        Ok(Self::new(options.schema, statements, pool, standbys))
     }
 
     /// Creates or upgrades the schema as [`Admin::migrate`](outbox_core::Admin::migrate) does, also
@@ -147,81 +70,12 @@ impl PostgresStore {
         migrate::migrate(&self.desk(), Some(owner)).await
     }
 
-    /// Name of the schema that holds the outbox, unquoted.
-    pub fn schema(&self) -> &str {
-        &self.inner.schema
-    }
-
-    pub(crate) async fn bell(&self) -> MutexGuard<'_, Bell> {
-        self.inner.bell.lock().await
-    }
-
     /// Returns the inbox in this database and schema, on this store's connections. It is meant for
     /// tools that inspect the inbox. A consumer creates one on its own pool.
     pub fn inbox(&self) -> PostgresInbox {
-        let inbox = PostgresInbox::with_schema(self.inner.consumer_pool.clone(), self.schema());
+        let inbox = PostgresInbox::with_schema(self.consumer_pool().clone(), self.schema());
         inbox.on_store(self.pool().clone())
     }
-
-    /// Returns the address at which this process reaches the store, as `host:port/database`.
-    pub(crate) fn place(&self) -> &str {
-        self.inner.pool.connector().place()
-    }
-
-    /// The standbys that must have a message before it is sent.
-    pub(crate) fn standbys(&self) -> Option<&Standbys> {
-        self.inner.standbys.as_ref()
-    }
-
-    /// What the store's sessions share.
-    pub(crate) fn sharing(&self) -> &Sharing {
-        &self.inner.sharing
-    }
-
-    /// The store's connections.
-    pub(crate) fn pool(&self) -> &Pool {
-        &self.inner.pool
-    }
-
-    /// Every statement with the schema put in.
-    pub(crate) fn statements(&self) -> &Arc<Statements> {
-        &self.inner.statements
-    }
-
-    /// One statement, ready for its arguments.
-    pub(crate) fn query(
-        &self,
-        statement: Statement,
-    ) -> sqlx::query::Query<'static, sqlx::Postgres, sqlx::postgres::PgArguments> {
-        self.inner.statements.query(statement)
-    }
-
-    /// Returns whether no state, including prepared statements, may be left on a connection.
-    pub(crate) fn pooled(&self) -> bool {
-        self.inner.pool.is_pooled()
-    }
-
-    /// Runs `call`, which borrows its own connections, and fails if it hangs during a failover.
-    pub(crate) async fn until_failover<T>(
-        &self,
-        call: impl Future<Output = Result<T, StoreError>>,
-    ) -> Result<T, StoreError> {
-        Watch::for_failover(self.pool()).call(call).await
-    }
-}
-
-pub(crate) fn check_schema_name(schema: &str) -> Result<(), StoreError> {
-    let bytes = schema.len();
-    if (1..=limits::NAME_BYTES_MAX).contains(&bytes) && !schema.contains('\0') {
-        return Ok(());
-    }
-    Err(StoreError::Refused {
-        problem: format!(
-            "the schema name is {bytes} bytes long, but must be 1 to {}",
-            limits::NAME_BYTES_MAX
-        ),
-        cure: "choose another name".to_owned(),
-    })
 }
 
 #[async_trait]
@@ -279,7 +133,8 @@ impl Store for PostgresStore {
     }
 
     async fn rung(&self) -> Result<(), StoreError> {
-        self.pool().until_closed(wake_up::rung(self)).await?
+        let notified = async { self.bell().await.wait(self.pool(), self.schema()).await };
+        self.pool().until_closed(notified).await?
     }
 
     async fn backlogs(&self) -> Result<Vec<Backlog>, StoreError> {
@@ -327,7 +182,7 @@ impl Store for PostgresStore {
     }
 
     async fn diverged(&self, lease: &Lease, incarnation: &str) -> Result<bool, StoreError> {
-        self.until_failover(identity::diverged(self, lease, incarnation))
+        self.until_failover(identity::diverged(&self.desk(), lease, incarnation))
             .await
     }
 
@@ -346,15 +201,15 @@ impl Store for PostgresStore {
     }
 
     fn set_name(&self, name: &str) {
-        self.inner.name.get_or_init(|| name.to_owned());
+        self.init_name(name);
     }
 
     async fn fire_timers(&self) -> Result<outbox_core::FiredTimers, StoreError> {
-        crate::enqueue::timers::fire(self).await
+        timers::fire(self).await
     }
 
     async fn held_timers(&self) -> Result<Vec<outbox_core::HeldTimer>, StoreError> {
-        crate::enqueue::timers::held(self).await
+        timers::held(self).await
     }
 
     async fn fire_held_timer(
@@ -362,13 +217,13 @@ impl Store for PostgresStore {
         name: &[u8],
         wait: std::time::Duration,
     ) -> Result<Option<u64>, StoreError> {
-        crate::enqueue::timers::fire_held(self, name, wait).await
+        timers::fire_held(self, name, wait).await
     }
 
     async fn close(&self) {
         self.pool().close().await;
         self.bell().await.close().await;
-        self.inner.consumer_pool.close().await;
+        self.consumer_pool().close().await;
     }
 
     fn admin_port(&self) -> Option<Arc<dyn outbox_core::Admin>> {

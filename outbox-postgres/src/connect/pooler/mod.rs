@@ -6,11 +6,10 @@
 
 pub(crate) mod release;
 
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use sqlx::postgres::{PgConnectOptions, PgRow};
 use sqlx::{Connection, Executor, PgConnection, Row};
 
+use crate::sql::Stateless;
 pub(crate) use release::release;
 
 /// Fully qualified, because it also runs in the application's transactions.
@@ -52,40 +51,23 @@ fn is_pooler_host(host: &str) -> bool {
         || host.contains(".proxy-") && host.contains(".amazonaws.com")
 }
 
-/// Whether named prepared statements are ruled out. Once they are, they stay so.
-#[derive(Debug, Default)]
-pub(crate) struct Stateless(AtomicBool);
-
-impl Clone for Stateless {
-    fn clone(&self) -> Self {
-        Self(AtomicBool::new(self.get()))
+/// Sets `stateless` if the application's connection, which must be in a transaction, cannot keep
+/// prepared statements. One that already caches some costs no round trip.
+pub(crate) async fn detect(
+    stateless: &Stateless,
+    connection: &mut PgConnection,
+) -> sqlx::Result<()> {
+    if stateless.get() || connection.cached_statements_size() > 0 {
+        return Ok(());
     }
-}
-
-impl Stateless {
-    pub(crate) fn get(&self) -> bool {
-        self.0.load(Ordering::Acquire)
+    if is_direct(connection, None).await? {
+        // Marks the connection as examined, unless its cache is turned off.
+        sqlx::query("select").execute(&mut *connection).await?;
     }
-
-    pub(crate) fn set(&self) {
-        self.0.store(true, Ordering::Release);
+    if connection.cached_statements_size() == 0 {
+        stateless.set();
     }
-
-    /// Examines a connection of the application, which must be in a transaction. A connection that
-    /// already caches prepared statements costs no round trip.
-    pub(crate) async fn detect(&self, connection: &mut PgConnection) -> sqlx::Result<()> {
-        if self.get() || connection.cached_statements_size() > 0 {
-            return Ok(());
-        }
-        if is_direct(connection, None).await? {
-            // Marks the connection as examined, unless its cache is turned off.
-            sqlx::query("select").execute(&mut *connection).await?;
-        }
-        if connection.cached_statements_size() == 0 {
-            self.set();
-        }
-        Ok(())
-    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -17,8 +17,8 @@ use super::{Error, Options, Report, warnings};
 use crate::connect::lock_wait::{LockWait, is_lock_timeout};
 use crate::connect::pool::Loan;
 use crate::error::{OrStoreError, store_error};
+use crate::handle::PostgresStore;
 use crate::schema::version::refuse_strangers;
-use crate::store::PostgresStore;
 
 const CAPTURING: &str = "capture the table";
 

@@ -9,10 +9,10 @@ use sqlx::{AssertSqlSafe, PgConnection, Row};
 use super::dialect::{derives_ids, of_row};
 use super::script::{FORMAT, format_of};
 use crate::error::OrStoreError;
+use crate::handle::PostgresStore;
 use crate::schema::admin_db::Desk;
 use crate::schema::role::{READER, Takes};
 use crate::schema::version;
-use crate::store::PostgresStore;
 
 const LISTING: &str = "list the captured tables";
 

@@ -11,10 +11,10 @@ use uuid::Uuid;
 
 use crate::connect::server_settings::BEGIN;
 use crate::error::OrStoreError;
+use crate::handle::PostgresStore;
 use crate::schema::identity::Identity;
 use crate::schema::role::{RELAY, Takes};
 use crate::sql::{TIMER_FIRE, TIMER_HELD, TIMER_LOCK, TIMER_NEXT, TIMER_WAIT};
-use crate::store::PostgresStore;
 
 const DOING: &str = "fire timers";
 

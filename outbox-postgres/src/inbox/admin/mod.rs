@@ -2,7 +2,7 @@
 
 mod applied;
 mod dead_letters;
-pub(crate) mod erase;
+mod erase;
 mod queue;
 
 use std::time::Duration;
@@ -150,7 +150,7 @@ impl InboxAdmin for PostgresInbox {
         selection: &InboxSelection<'_>,
         dry_run: bool,
     ) -> Result<Erasure, InboxAdminError> {
-        crate::inbox::admin::erase::erase(self, selection, dry_run)
+        erase::erase(self, selection, dry_run)
             .await
             .map_err(classify)
     }

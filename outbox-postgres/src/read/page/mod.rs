@@ -21,6 +21,7 @@ use sqlx::Row;
 use super::session::PostgresSession;
 use super::{sequence, unrouted};
 use crate::error::{OrStoreError, damaged};
+use crate::paging::foreign;
 use crate::paging::reading::Part;
 use crate::sharing::{Subject, Tick};
 use crate::sql::{FLUSHED, FORCE_FLUSH, HOLDERS};
@@ -95,7 +96,7 @@ async fn hand_out(
     for row in part.late {
         match row.message {
             Some(message) => messages.push(message),
-            None if row.seq > counted => unrouted::count(&mut foreign, &row.topic, row.seq),
+            None if row.seq > counted => foreign::count(&mut foreign, &row.topic, row.seq),
             None => {}
         }
     }

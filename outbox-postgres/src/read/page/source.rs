@@ -9,10 +9,10 @@ use super::header::Header;
 use super::rows::{Kind, LogRow, copy_rows};
 use super::statement::{LateRequest, PageRequest, Scope};
 use crate::error::damaged;
+use crate::paging::foreign::{self, Foreign};
 use crate::paging::reading::{Ask, Found, LateAsk, LateFound, LateRow, Log};
 use crate::read::one_trip::session_holds;
 use crate::read::session::PostgresSession;
-use crate::read::unrouted::{self, Foreign};
 use crate::schema::routes::Routes;
 use crate::sharing::Tick;
 
@@ -165,7 +165,7 @@ impl Rows {
         let topic = row.topic.clone();
         match row.into_pending(false) {
             Some(message) => self.messages.push(message),
-            None if seq > self.counted => unrouted::count(&mut self.foreign, &topic, seq),
+            None if seq > self.counted => foreign::count(&mut self.foreign, &topic, seq),
             None => {}
         }
     }

@@ -11,9 +11,9 @@ use outbox_core::{PageLimit, Pending, Seq, limits};
 
 use super::Tick;
 use super::budget::Budget;
+use crate::paging::foreign;
 use crate::paging::reading::{Ask, Found, LateRow};
 use crate::paging::snapshot::Snapshot;
-use crate::read::unrouted;
 
 /// The memory of a row beside its topic, key, headers and payload, with the map's unused slots.
 const ROW_BYTES: usize = 512;
@@ -385,7 +385,7 @@ impl<F: Fn(Seq, &str) -> bool> Lens<'_, F> {
                 }
                 found.messages.push(message.clone());
             } else if !row.routed && row.seq > counted {
-                unrouted::count(&mut found.foreign, &row.topic, row.seq);
+                foreign::count(&mut found.foreign, &row.topic, row.seq);
             }
             found.missing.extend(gap);
             found.last = row.seq;

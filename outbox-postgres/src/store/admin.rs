@@ -1,0 +1,185 @@
+//! Implements the operator's port by delegating to `admin`.
+
+use async_trait::async_trait;
+use outbox_core::census::Depth;
+use outbox_core::{
+    Admin, Adoption, AuditFilter, Counting, Decision, Destination, DiskUse, Edit, ExceptionFilter,
+    ExceptionPage, Finding, FiringAlert, Inspect, Message, MessageDetail, Reading, Reconciled,
+    RequestAction, Selection, Status, StoreError, Visitor,
+};
+use uuid::Uuid;
+
+use super::migrate;
+use crate::admin::{
+    adopt, audit, declare, disk, doctor, edit, import, ledger, logs, messages, protect, request,
+    status,
+};
+use crate::enqueue::payload_limit;
+use crate::handle::PostgresStore;
+use crate::schema::role::{DECLARER, OPERATOR, READER, RELAY, Takes};
+
+#[async_trait]
+#[outbox_macros::outline]
+impl Admin for PostgresStore {
+    async fn migrate(&self) -> Result<u32, StoreError> {
+        migrate::migrate(&self.desk(), None).await
+    }
+
+    async fn declare(&self, destinations: &[Destination]) -> Result<(), StoreError> {
+        declare::declare(&self.desk(), destinations)
+            .await
+            .takes(DECLARER, self.pool())
+    }
+
+    async fn declared(&self) -> Result<Vec<Destination>, StoreError> {
+        declare::declared(&self.desk())
+            .await
+            .takes(READER, self.pool())
+    }
+
+    async fn status(&self) -> Result<Status, StoreError> {
+        let reading = status::reading(&self.desk(), Depth::Records).await;
+        reading.map(|r| r.status).takes(READER, self.pool())
+    }
+
+    async fn reading(&self, counting: Counting) -> Result<Reading, StoreError> {
+        let reading = status::reading(&self.desk(), Depth::All(counting)).await;
+        reading.takes(READER, self.pool())
+    }
+
+    async fn exceptions(&self, filter: &ExceptionFilter) -> Result<ExceptionPage, StoreError> {
+        messages::exceptions(&self.desk(), filter)
+            .await
+            .takes(READER, self.pool())
+    }
+
+    async fn message(&self, id: Uuid) -> Result<Option<MessageDetail>, StoreError> {
+        messages::message(&self.desk(), id)
+            .await
+            .takes(READER, self.pool())
+    }
+
+    async fn request(
+        &self,
+        destination: &str,
+        action: RequestAction,
+        selection: &Selection,
+    ) -> Result<u64, StoreError> {
+        request::request(&self.desk(), destination, action, selection, None)
+            .await
+            .takes(OPERATOR, self.pool())
+    }
+
+    async fn edit(&self, destination: &str, edits: &[Edit]) -> Result<u64, StoreError> {
+        edit::edit(&self.desk(), destination, edits)
+            .await
+            .takes(OPERATOR, self.pool())
+    }
+
+    async fn adoption(&self) -> Result<Adoption, StoreError> {
+        adopt::adoption(&self.desk())
+            .await
+            .takes(READER, self.pool())
+    }
+
+    async fn adopt(&self) -> Result<Vec<String>, StoreError> {
+        adopt::adopt(&self.desk())
+            .await
+            .takes(OPERATOR, self.pool())
+    }
+
+    async fn note_log(&self, destination: &str, log: Uuid) -> Result<(), StoreError> {
+        logs::note(&self.desk(), destination, log)
+            .await
+            .takes(RELAY, self.pool())
+    }
+
+    async fn audit(&self, filter: &AuditFilter) -> Result<Vec<Decision>, StoreError> {
+        audit::audit(&self.desk(), filter)
+            .await
+            .takes(READER, self.pool())
+    }
+
+    async fn note_reconciled(
+        &self,
+        destination: &str,
+        found: &Reconciled,
+    ) -> Result<(), StoreError> {
+        ledger::note_run(&self.desk(), destination, found)
+            .await
+            .takes(RELAY, self.pool())
+    }
+
+    async fn doctor(&self) -> Result<Vec<Finding>, StoreError> {
+        doctor::doctor(&self.desk())
+            .await
+            .takes(READER, self.pool())
+    }
+
+    async fn import(
+        &self,
+        source: &str,
+        from: u64,
+        to: u64,
+        messages: &[Message],
+    ) -> Result<(), StoreError> {
+        import::import(&self.desk(), source, from, to, messages)
+            .await
+            .takes(OPERATOR, self.pool())
+    }
+
+    fn open_alerts(&self) -> Option<&dyn outbox_core::OpenAlerts> {
+        Some(self)
+    }
+
+    async fn alerts(&self) -> Result<Vec<FiringAlert>, StoreError> {
+        status::alerts(&self.desk())
+            .await
+            .takes(READER, self.pool())
+    }
+
+    async fn visitors(&self) -> Result<Vec<Visitor>, StoreError> {
+        let visitors = crate::read::visit::records::visitors(&self.desk()).await;
+        visitors.takes(READER, self.pool())
+    }
+
+    async fn disk_use(&self) -> Result<Option<DiskUse>, StoreError> {
+        let measured = disk::measure(&self.desk()).await;
+        measured.map(Some).takes(READER, self.pool())
+    }
+
+    async fn payload_limit(&self) -> Result<usize, StoreError> {
+        payload_limit::read(self).await
+    }
+
+    async fn set_payload_limit(&self, bytes: usize) -> Result<(), StoreError> {
+        payload_limit::set(self, bytes).await
+    }
+
+    async fn set_protected(&self, wanted: bool) -> Result<bool, StoreError> {
+        let changed = protect::set(&self.desk(), wanted).await;
+        changed.takes(OPERATOR, self.pool())
+    }
+
+    fn timers(&self) -> Option<&dyn outbox_core::TimerAdmin> {
+        Some(self)
+    }
+
+    fn dedup(&self) -> Option<&dyn outbox_core::DedupAdmin> {
+        Some(self)
+    }
+
+    fn erasure(&self) -> Option<&dyn outbox_core::Erase> {
+        Some(self)
+    }
+
+    fn inspect(&self) -> Option<&dyn Inspect> {
+        Some(self)
+    }
+
+    async fn import_position(&self, source: &str) -> Result<u64, StoreError> {
+        import::import_position(&self.desk(), source)
+            .await
+            .takes(OPERATOR, self.pool())
+    }
+}
