@@ -16,7 +16,7 @@ use crate::config::{Config, Host, Target};
 use crate::password::{self, LONG_REUSE, Login, PROVIDER_TIMEOUT, PasswordProvider, REUSE};
 use crate::security::SslMode;
 use crate::syntax::{self, Written};
-use crate::{ConnectError, place};
+use crate::{ConnectError, address};
 
 /// A host that was silent is tried last for this long.
 const SILENT_HOST_PENALTY: Duration = Duration::from_secs(60);
@@ -77,7 +77,7 @@ impl Connector {
         let config = configure(written)?;
         Ok(Self {
             state: Arc::new(Mutex::new(State {
-                place: intern(&place::of(&config)).0,
+                place: intern(&address::of(&config)).0,
                 config,
                 silent: HashMap::new(),
                 has_connected: false,
@@ -183,7 +183,7 @@ impl Connector {
             match config {
                 Ok(config) => {
                     let mut state = lock(&self.state);
-                    state.place = intern(&place::of(&config)).0;
+                    state.place = intern(&address::of(&config)).0;
                     state.config = config;
                 }
                 Err(error) => warn_once(&format!(

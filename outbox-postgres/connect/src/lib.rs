@@ -10,13 +10,13 @@
 //! - `password`: password providers and the password file.
 //! - `tunnel`: performs the handshake for options that sqlx cannot enforce.
 
+mod address;
 mod attempt;
 mod config;
 mod connector;
 mod error;
 mod parameters;
 mod password;
-mod place;
 mod security;
 mod syntax;
 mod tunnel;
