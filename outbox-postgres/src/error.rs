@@ -72,7 +72,7 @@ fn other(context: &str, error: sqlx::Error) -> StoreError {
 }
 
 /// Returns the error for stored data that is invalid.
-pub(crate) fn damaged(context: &str, what: impl Into<String>) -> StoreError {
+pub(crate) fn corrupt(context: &str, what: impl Into<String>) -> StoreError {
     StoreError::Other {
         context: context.to_owned(),
         source: what.into().into(),
@@ -109,7 +109,7 @@ mod tests {
     use outbox_core::Class;
 
     #[test]
-    fn a_broken_connection_is_an_outage_and_burns_nothing() {
+    fn broken_connection_is_an_outage() {
         let broken = sqlx::Error::Io(std::io::ErrorKind::ConnectionReset.into());
         assert_eq!(store_error("poll", broken).class(), Class::Outage);
     }

@@ -9,8 +9,8 @@ use tokio::sync::{Mutex, MutexGuard};
 
 use crate::connect::pool::{Pool, Watch};
 use crate::connect::standbys::Standbys;
-use crate::connect::wake_up::Bell;
-use crate::schema::admin_db::Desk;
+use crate::connect::wake_up::Listener;
+use crate::schema::admin_db::AdminDb;
 use crate::sharing::Sharing;
 use crate::sql::{Statement, Statements};
 
@@ -64,7 +64,7 @@ struct Inner {
     standbys: Option<Standbys>,
     /// Stays empty unless a consumer runs on [`PostgresStore::inbox`], which needs sqlx's pool.
     consumer_pool: PgPool,
-    bell: Mutex<Bell>,
+    listener: Mutex<Listener>,
     sharing: Sharing,
     /// See [`outbox_core::Store::set_name`].
     name: std::sync::OnceLock<String>,
@@ -89,7 +89,7 @@ impl PostgresStore {
                 pool,
                 standbys,
                 consumer_pool,
-                bell: Mutex::default(),
+                listener: Mutex::default(),
                 sharing: Sharing::default(),
                 name: std::sync::OnceLock::new(),
             }),
@@ -110,8 +110,8 @@ impl PostgresStore {
         &self.inner.schema
     }
 
-    pub(crate) async fn bell(&self) -> MutexGuard<'_, Bell> {
-        self.inner.bell.lock().await
+    pub(crate) async fn listener(&self) -> MutexGuard<'_, Listener> {
+        self.inner.listener.lock().await
     }
 
     pub(crate) fn consumer_pool(&self) -> &PgPool {
@@ -119,7 +119,7 @@ impl PostgresStore {
     }
 
     /// Returns the address at which this process reaches the store, as `host:port/database`.
-    pub(crate) fn place(&self) -> &str {
+    pub(crate) fn address(&self) -> &str {
         self.inner.pool.connector().place()
     }
 
@@ -165,11 +165,11 @@ impl PostgresStore {
     }
 
     /// Returns the access for infrequent calls, such as those of operators.
-    pub(crate) fn desk(&self) -> Desk<'_> {
-        Desk {
+    pub(crate) fn admin_db(&self) -> AdminDb<'_> {
+        AdminDb {
             pool: self.pool(),
             schema: self.schema(),
-            place: self.place(),
+            address: self.address(),
             statements: self.statements(),
             standbys: self.standbys(),
             actor: self.actor.as_deref(),

@@ -12,7 +12,7 @@ use sqlx::Row;
 
 use crate::stage::{Stage, connect};
 
-async fn said(result: Result<impl Sized, StoreError>) -> String {
+async fn response(result: Result<impl Sized, StoreError>) -> String {
     match result {
         Ok(_) => panic!("it was not refused"),
         Err(error @ StoreError::Schema { .. }) => error.to_string(),
@@ -25,10 +25,10 @@ async fn a_missing_schema_says_how_to_make_it() {
     let database = TestDb::new().await;
     let store = connect(database.url(), "outbox").await;
     for text in [
-        said(store.check().await).await,
-        said(store.status().await).await,
-        said(store.declare(&[destination("d", &["*"])]).await).await,
-        said(store.import("s", 0, 1, &messages("t", 1)).await).await,
+        response(store.check().await).await,
+        response(store.status().await).await,
+        response(store.declare(&[destination("d", &["*"])]).await).await,
+        response(store.import("s", 0, 1, &messages("t", 1)).await).await,
     ] {
         assert!(text.contains("outbox migrate"), "{text}");
     }
@@ -48,8 +48,8 @@ async fn an_older_schema_says_its_version_and_how_to_upgrade_it() {
         .run("delete from outbox._migrations where version > 2; drop table outbox._additive_migrations")
         .await;
     for text in [
-        said(stage.store.check().await).await,
-        said(stage.store.status().await).await,
+        response(stage.store.check().await).await,
+        response(stage.store.status().await).await,
     ] {
         assert!(text.contains("version 2"), "{text}");
         assert!(text.contains("run `outbox migrate`"), "{text}");
@@ -66,9 +66,9 @@ async fn a_newer_schema_says_its_version_and_is_not_touched() {
         )
         .await;
     for text in [
-        said(stage.store.check().await).await,
-        said(stage.store.status().await).await,
-        said(stage.store.migrate().await).await,
+        response(stage.store.check().await).await,
+        response(stage.store.status().await).await,
+        response(stage.store.migrate().await).await,
     ] {
         assert!(
             text.contains("version 99") && text.contains("newer"),
@@ -89,7 +89,7 @@ async fn a_migration_that_broke_off_is_named() {
     stage
         .run("update outbox._migrations set success = false where version = 3")
         .await;
-    let text = said(stage.store.status().await).await;
+    let text = response(stage.store.status().await).await;
     assert!(text.contains("did not complete"), "{text}");
 }
 

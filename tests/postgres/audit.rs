@@ -8,7 +8,7 @@ use crate::stage::{Stage, connect};
 
 /// The audit log records the authenticated login, and no other role can change the entry.
 #[tokio::test]
-async fn an_operator_can_neither_leave_a_decision_out_nor_put_it_on_somebody_else() {
+async fn operator_can_neither_omit_nor_misattribute_an_audit_entry() {
     let stage = Stage::new().await;
     let _session = stage.lead_all("d").await;
     let url = stage
@@ -294,7 +294,7 @@ const READS: [&str; 9] = [
 ];
 
 /// Lists an operator's write privileges from the catalog.
-const RIGHTS: &str = "
+const PRIVILEGES: &str = "
     select format('execute %s', p.proname) from pg_proc p
      where p.pronamespace = 'outbox'::regnamespace and p.provolatile = 'v'
        and has_function_privilege('outbox_operator', p.oid, 'execute')
@@ -311,7 +311,7 @@ const RIGHTS: &str = "
 
 /// Each new privilege needs an entry in [`DECISIONS`].
 #[tokio::test]
-async fn whatever_an_operator_may_write_is_noted_if_it_decides_something() {
+async fn every_operator_write_that_affects_messages_is_audited() {
     let stage = Stage::new().await;
     let declared = ["d", "left", "new"].map(|name| destination(name, &["*"]));
     stage.store.declare(&declared).await.expect("declare");
@@ -328,7 +328,7 @@ async fn whatever_an_operator_may_write_is_noted_if_it_decides_something() {
              insert into outbox.delivery (destination, seq, topic, state) values ('left', 8, 't', 'dead')",
         )
         .await;
-    let mut rights: Vec<String> = sqlx::query_scalar(RIGHTS)
+    let mut privileges: Vec<String> = sqlx::query_scalar(PRIVILEGES)
         .fetch_all(stage.pool())
         .await
         .expect("the catalogue");
@@ -336,10 +336,10 @@ async fn whatever_an_operator_may_write_is_noted_if_it_decides_something() {
         let sql = format!("begin read only; select count(*) from outbox.{call}; commit");
         let read = sqlx::raw_sql(sqlx::AssertSqlSafe(sql));
         read.execute(stage.pool()).await.expect(call);
-        rights.retain(|right| right.strip_prefix("execute ") != call.split('(').next());
+        privileges.retain(|right| right.strip_prefix("execute ") != call.split('(').next());
     }
     let listed: Vec<&str> = DECISIONS.iter().map(|d| d.0).collect();
-    assert_eq!(rights, listed);
+    assert_eq!(privileges, listed);
 
     let url = stage.database.login("outbox_operator").await;
     let pool = sqlx::PgPool::connect(&url.expect("a login")).await;
@@ -365,7 +365,7 @@ async fn whatever_an_operator_may_write_is_noted_if_it_decides_something() {
 
 /// Each statement tries to evade the audit log, or to block relays or other users.
 #[tokio::test]
-async fn an_operator_finds_no_way_round_what_is_noted() {
+async fn operator_cannot_evade_the_audit_log() {
     let stage = Stage::new().await;
     let declared = ["d", "left"].map(|name| destination(name, &["t"]));
     stage.store.declare(&declared).await.expect("declare");

@@ -53,7 +53,7 @@ async fn accept_is_true_once_and_only_in_a_transaction_that_commits() {
 }
 
 #[tokio::test]
-async fn a_consumer_in_any_language_says_how_far_it_is() {
+async fn consumer_in_any_language_reports_its_progress() {
     let stage = Stage::new().await;
     let url = stage.database.login("outbox_writer").await.expect("login");
     let pool = PgPool::connect(&url).await.expect("connect");

@@ -23,7 +23,7 @@ use crate::stage::connect;
 use crate::switch::Switch;
 
 const NAME: &str = "log";
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The bundled log that all relays publish to, and its expected contents.
 pub struct Stream {
@@ -36,15 +36,15 @@ pub struct Stream {
 pub struct Running {
     stop: CancellationToken,
     task: JoinHandle<()>,
-    told: Told,
+    reported: Alerts,
 }
 
 /// The alerts that the relay has fired.
 #[derive(Clone, Default)]
-struct Told(Arc<Mutex<Vec<Alert>>>);
+struct Alerts(Arc<Mutex<Vec<Alert>>>);
 
 #[async_trait]
-impl AlertSink for Told {
+impl AlertSink for Alerts {
     fn name(&self) -> &str {
         "told"
     }
@@ -88,11 +88,11 @@ impl Stream {
 
     pub fn relay_with(&self, store: &PostgresStore, options: RelayOptions) -> Running {
         let broker: Arc<dyn Broker> = Arc::new(LogBroker::new(self.log.clone()));
-        let told = Told::default();
+        let reported = Alerts::default();
         let options = RelayOptions {
             lease_ttl: Duration::from_millis(600),
             alerts: AlertOptions {
-                sinks: vec![Arc::new(told.clone())],
+                sinks: vec![Arc::new(reported.clone())],
                 ..AlertOptions::default()
             },
             ..options
@@ -102,7 +102,11 @@ impl Stream {
         let stop = CancellationToken::new();
         let run = relay.run(stop.clone());
         let task = tokio::spawn(async move { run.await.expect("the relay runs") });
-        Running { stop, task, told }
+        Running {
+            stop,
+            task,
+            reported,
+        }
     }
 
     /// Everything in the log, in no order.
@@ -113,12 +117,12 @@ impl Stream {
         for partition in source.partitions(&all).await.expect("partitions") {
             let mut offset = 0;
             loop {
-                let stretch = source.fetch(&partition, offset, 1 << 20).await;
-                let stretch = stretch.expect("reads");
+                let fetched = source.fetch(&partition, offset, 1 << 20).await;
+                let fetched = fetched.expect("reads");
                 let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-                texts.extend(stretch.records.iter().map(|r| text(&r.payload)));
-                offset = stretch.next;
-                if stretch.ended {
+                texts.extend(fetched.records.iter().map(|r| text(&r.payload)));
+                offset = fetched.next;
+                if fetched.ended {
                     break;
                 }
             }
@@ -128,7 +132,7 @@ impl Stream {
 
     /// Waits until everything that was committed is delivered, and nothing else.
     pub async fn complete(&self) {
-        let waited = until("all is delivered", PATIENCE, async || {
+        let waited = until("all is delivered", TIMEOUT, async || {
             let delivered: BTreeSet<_> = self.delivered().await.into_iter().collect();
             Ok(delivered.is_superset(&self.committed))
         });
@@ -145,15 +149,15 @@ impl Stream {
 
 impl Running {
     /// Waits for the alert that the relay needs an operator, and returns its text.
-    async fn needs_person(&self) -> String {
+    async fn needs_operator(&self) -> String {
         let stopped = || {
-            let told = self.told.0.lock().expect("no panic");
-            let stopped = told
+            let reported = self.reported.0.lock().expect("no panic");
+            let stopped = reported
                 .iter()
                 .find(|a| (a.kind, a.state) == (AlertKind::Stopped, AlertState::Firing));
             stopped.map(|alert| alert.text.clone())
         };
-        until("it stops", PATIENCE, async || Ok(stopped().is_some()))
+        until("it stops", TIMEOUT, async || Ok(stopped().is_some()))
             .await
             .expect("an alert");
         stopped().expect("an alert")
@@ -215,7 +219,7 @@ async fn a_snapshot_restored_in_place_loses_nothing_once_it_is_adopted() {
     server.restore_snapshot().await.expect("restored");
     stream.commit(&url, "outbox", "after", 100).await;
     let relay = stream.relay(&store);
-    let why = relay.needs_person().await;
+    let why = relay.needs_operator().await;
     assert!(why.contains("outbox adopt"), "{why}");
     assert_eq!(stream.delivered().await.len(), 200, "nothing of it");
     store.adopt().await.expect("adopt");
@@ -246,7 +250,7 @@ async fn a_dump_restored_over_its_own_database_loses_nothing_once_it_is_adopted(
     restore(&binaries, &url, &clean).await;
     stream.commit(&url, "outbox", "after", 100).await;
     let relay = stream.relay(&store);
-    let why = relay.needs_person().await;
+    let why = relay.needs_operator().await;
     assert!(why.contains("restored from a dump"), "{why}");
     store.adopt().await.expect("adopt");
     stream.complete().await;
@@ -269,7 +273,7 @@ async fn a_clone_beside_the_original_publishes_nothing_and_takes_nothing_away() 
     let clones_store = connect(&clones_url, "outbox").await;
 
     let copy = stream.relay(&clones_store);
-    let why = copy.needs_person().await;
+    let why = copy.needs_operator().await;
     assert!(why.contains("has moved"), "{why}");
     // If the clone published, the bundled log would get the same seqs twice.
     let mut aside = Stream::new();
@@ -288,7 +292,7 @@ async fn a_clone_beside_the_original_publishes_nothing_and_takes_nothing_away() 
 }
 
 #[tokio::test]
-async fn standbys_promoted_one_after_the_other_deliver_everything_and_need_nobody() {
+async fn standbys_promoted_in_turn_deliver_everything_without_an_operator() {
     let Some(primary) = server().await else {
         return;
     };

@@ -18,7 +18,7 @@ async fn finding(stage: &Stage, check: &str) -> Finding {
 
 /// A statement that causes a problem, the check that finds it, its severity, and a word of its
 /// text.
-const AILMENTS: &[(&str, &str, Severity, &str)] = &[
+const PROBLEMS: &[(&str, &str, Severity, &str)] = &[
     (
         "alter sequence outbox.message_seq cache 10",
         "sequence",
@@ -111,8 +111,8 @@ const AILMENTS: &[(&str, &str, Severity, &str)] = &[
 ];
 
 #[tokio::test]
-async fn each_ailment_is_found_and_has_a_cure() {
-    for (sql, check, severity, word) in AILMENTS {
+async fn each_problem_is_found_and_has_a_hint() {
+    for (sql, check, severity, word) in PROBLEMS {
         let stage = Stage::new().await;
         assert_eq!(
             finding(&stage, check).await.severity,
@@ -130,7 +130,7 @@ async fn each_ailment_is_found_and_has_a_cure() {
 /// Only a transaction that may have taken the missing seqs keeps a gap open; a relay that has not
 /// polled since does not.
 #[tokio::test]
-async fn a_gap_is_stuck_only_while_somebody_may_fill_it() {
+async fn gap_is_stuck_only_while_a_transaction_may_fill_it() {
     let (stage, neighbor) = (Stage::new().await, Stage::new().await);
     // Clones of one template have the same OIDs, and `pg_locks` shows every database.
     let oid = "select 'outbox.message'::regclass::oid::int8";

@@ -64,7 +64,7 @@ async fn a_server_that_would_lose_or_bloat_is_found() {
 }
 
 #[tokio::test]
-async fn commits_that_may_be_taken_back_and_roles_that_lost_something_are_found() {
+async fn non_durable_commits_and_incomplete_roles_are_found() {
     let (_server, database) = server(&[]).await;
     for (sql, check, word) in [
         (
@@ -97,7 +97,7 @@ async fn commits_that_may_be_taken_back_and_roles_that_lost_something_are_found(
 /// Each kind of holder is found, however many of another kind exist. A unit test covers the age
 /// limits.
 #[tokio::test]
-async fn whoever_holds_the_horizon_is_seen() {
+async fn every_kind_of_horizon_holder_is_found() {
     let (_server, database) = server(&["wal_level=logical"]).await;
     let pool = database.pool();
     // The slot is created first, because that waits for all running transactions.

@@ -17,10 +17,10 @@ const OUTGOING: &str = "insert into outbox.outgoing \
 
 /// Enqueues `message` with SQL, bypassing the library's checks, and returns the server's error.
 async fn refusal(pool: &PgPool, message: &Message) -> String {
-    let said = refusal_of(pool, BYTES, message).await;
+    let response = refusal_of(pool, BYTES, message).await;
     let outgoing = refusal_of(pool, OUTGOING, message).await;
-    assert_eq!(said, outgoing, "both ways in say the same");
-    said
+    assert_eq!(response, outgoing, "both ways in say the same");
+    response
 }
 
 async fn refusal_of(pool: &PgPool, sql: &'static str, message: &Message) -> String {
@@ -77,18 +77,18 @@ async fn the_server_refuses_what_the_library_refuses_in_the_same_words() {
         ),
     ];
     for message in broken {
-        let said = refusal(stage.pool(), &message).await;
+        let response = refusal(stage.pool(), &message).await;
         let library = message.validate().expect_err("it breaks a limit");
         match &library {
             InvalidMessage::TopicCharacter { .. } => {
-                assert!(said.contains("'/' at byte 6"), "{said}");
+                assert!(response.contains("'/' at byte 6"), "{response}");
             }
-            library => assert_eq!(said, library.to_string()),
+            library => assert_eq!(response, library.to_string()),
         }
     }
     let now = chrono::Utc::now();
-    let said = refusal(stage.pool(), &valid().deliver_after(now).expires_at(now)).await;
-    assert!(said.contains("could never be delivered"), "{said}");
+    let response = refusal(stage.pool(), &valid().deliver_after(now).expires_at(now)).await;
+    assert!(response.contains("could never be delivered"), "{response}");
     assert_eq!(stage.number("select count(*) from outbox.message").await, 0);
 }
 
@@ -282,10 +282,10 @@ async fn a_batch_with_a_problem_names_its_place_and_writes_nothing() {
             .execute(stage.pool())
             .await
             .expect_err(problem);
-        let said = error.into_database_error().expect("the server said so");
+        let response = error.into_database_error().expect("the server said so");
         assert!(
-            said.message().starts_with(problem),
-            "{said} is not {problem}"
+            response.message().starts_with(problem),
+            "{response} is not {problem}"
         );
     }
     let uneven = "select outbox.enqueue_many_bytes(array['t', 't'], array[''::bytea])";
@@ -495,7 +495,7 @@ async fn a_login_of_the_writer_role_can_enqueue_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn a_stranger_can_call_nothing() {
+async fn login_without_a_role_can_call_nothing() {
     let stage = Stage::new().await;
     let url = stage.database.login("").await.expect("login");
     let pool = PgPool::connect(&url).await.expect("connect");
@@ -541,7 +541,7 @@ async fn a_callers_search_path_changes_nothing() {
 }
 
 #[tokio::test]
-async fn a_call_outside_of_a_transaction_is_refused_with_the_cure() {
+async fn call_outside_a_transaction_is_rejected_with_a_hint() {
     let stage = Stage::new().await;
     let mut connection = stage.pool().acquire().await.expect("connect");
     let outbox = Outbox::default();

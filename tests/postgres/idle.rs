@@ -69,9 +69,9 @@ impl Running {
     }
 }
 
-async fn delivered(stage: &Stage, count: i64, patience: Duration) {
+async fn delivered(stage: &Stage, count: i64, time_limit: Duration) {
     let all = async || Ok(stage.number(CURSOR).await >= count);
-    until("the message is delivered", patience, all)
+    until("the message is delivered", time_limit, all)
         .await
         .expect("in time");
 }
@@ -98,7 +98,7 @@ async fn an_idle_minute_costs_no_statement_and_a_ring_is_heard_at_once() {
 }
 
 #[tokio::test]
-async fn a_ring_that_nobody_hears_costs_one_idle_poll_at_most() {
+async fn missed_notification_costs_at_most_one_idle_poll() {
     let poll_idle = Duration::from_secs(3);
     let stage = Stage::new().await;
     stage.enqueue(messages("t", 1)).await;

@@ -165,7 +165,7 @@ async fn apply(pool: &PgPool, way: &str) {
 
 /// The consumer has acknowledged the message, so the broker never redelivers it.
 #[tokio::test]
-async fn what_a_consumer_has_applied_is_not_taken_back_by_a_crash() {
+async fn applied_message_survives_a_crash() {
     let server = asynchronous_server().await;
     let database = TestDb::on(&server).await.expect("database");
     let pool = database.pool();
@@ -339,7 +339,7 @@ async fn row_level_security_is_an_error_and_not_a_loss() {
 }
 
 #[tokio::test]
-async fn a_half_detached_partition_is_refused_with_its_cure() {
+async fn half_detached_partition_is_rejected_with_a_hint() {
     let stage = Stage::new().await;
     drop(stage.lead_all("d").await);
     stage.store.check().await.expect("whole");

@@ -12,7 +12,7 @@ use sqlx::{Postgres, Transaction};
 use crate::partitions::{WIDTH, settle_without_gaps};
 use crate::stage::Stage;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Empties the first partition, and returns the uncommitted transaction.
 async fn empty(stage: &Stage) -> Transaction<'static, Postgres> {
@@ -33,7 +33,7 @@ async fn commit_under_a_reader(stage: &Stage, tx: Transaction<'static, Postgres>
                     where d.datname = current_database() and not l.granted
                       and l.relation = 'outbox.message_p1'::regclass";
     let waits = async || Ok(stage.number(waiting).await > 0);
-    let waited = until("a reader waits for the partition", PATIENCE, waits).await;
+    let waited = until("a reader waits for the partition", TIMEOUT, waits).await;
     waited.expect("somebody reads");
     tx.commit().await.expect("commit");
 }
@@ -60,7 +60,7 @@ async fn messages_that_wait_are_found_while_their_partition_is_emptied() {
                     parked.messages
                 }
                 _ => {
-                    let now = chrono::Utc::now() + PATIENCE;
+                    let now = chrono::Utc::now() + TIMEOUT;
                     let due = session.due(now, limit).await.expect("due");
                     due.messages.into_iter().map(|due| due.message).collect()
                 }
@@ -110,7 +110,7 @@ async fn a_partition_is_attached_though_the_relay_gives_up_meanwhile() {
     let attaching = "select count(*) from pg_stat_activity
                       where datname = current_database() and wait_event = 'PgSleep'";
     let attaches = async || Ok(stage.number(attaching).await > 0);
-    let begun = until("a partition is being attached", PATIENCE, attaches).await;
+    let begun = until("a partition is being attached", TIMEOUT, attaches).await;
     begun.expect("house is kept");
     round.abort();
     assert!(round.await.expect_err("given up").is_cancelled());
@@ -119,6 +119,6 @@ async fn a_partition_is_attached_though_the_relay_gives_up_meanwhile() {
         .await;
     let ahead = "select count(*) from outbox.partitions() where lo > 8000000";
     let attached = async || Ok(stage.number(ahead).await > 0);
-    let attached = until("the partition is there", PATIENCE, attached).await;
+    let attached = until("the partition is there", TIMEOUT, attached).await;
     attached.expect("attached");
 }

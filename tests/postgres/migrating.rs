@@ -37,7 +37,7 @@ async fn tenant(database: &TestDb) -> (String, String) {
 }
 
 #[tokio::test]
-async fn a_schema_that_somebody_else_made_is_refused_until_its_owner_is_trusted() {
+async fn schema_of_another_role_is_rejected_until_its_owner_is_trusted() {
     let database = TestDb::new().await;
     let (url, name) = tenant(&database).await;
     let theirs = PgPool::connect(&url).await.expect("connect");
@@ -62,7 +62,7 @@ async fn a_schema_that_somebody_else_made_is_refused_until_its_owner_is_trusted(
 
 /// A database's administrator is often a member of its tenants' roles.
 #[tokio::test]
-async fn an_owner_with_fewer_rights_is_not_trusted_by_a_member_of_its_role() {
+async fn less_privileged_owner_is_not_trusted_by_a_member_of_its_role() {
     let database = TestDb::new().await;
     let (theirs, name) = tenant(&database).await;
     let (ours, admin) = tenant(&database).await;
@@ -84,7 +84,7 @@ async fn an_owner_with_fewer_rights_is_not_trusted_by_a_member_of_its_role() {
 
 /// A trigger on the list of migrations would run with the privileges of the migrating login.
 #[tokio::test]
-async fn what_a_stranger_has_put_into_the_schema_is_refused_by_name() {
+async fn object_of_an_untrusted_role_is_rejected_by_name() {
     for (planted, what) in [
         (
             "create table outbox._migrations (version bigint, success boolean, checksum bytea);
@@ -131,7 +131,7 @@ async fn running_it_again_waits_for_no_writer_and_no_reader() {
 }
 
 #[tokio::test]
-async fn what_stands_on_the_search_path_is_not_used_by_those_who_migrate_or_look() {
+async fn migrations_and_reads_ignore_objects_on_the_search_path() {
     let database = TestDb::new().await;
     run(
         database.pool(),
@@ -167,7 +167,7 @@ async fn what_stands_on_the_search_path_is_not_used_by_those_who_migrate_or_look
 }
 
 /// Returns the findings about roles and privileges.
-async fn rights(url: &str) -> Vec<Finding> {
+async fn privileges(url: &str) -> Vec<Finding> {
     let findings = connect(url, "outbox").await.doctor().await.expect("doctor");
     let mut findings = findings;
     findings.retain(|f| ["roles", "relay_settings", "function_rights"].contains(&f.check.as_str()));
@@ -179,7 +179,7 @@ fn is_well(findings: &[Finding]) -> bool {
     findings.iter().all(|f| f.severity == Severity::Ok)
 }
 
-async fn house_is_kept(url: &str) {
+async fn maintenance_runs(url: &str) {
     let store = connect(url, "outbox").await;
     let skip = "select setval('outbox.message_seq', last_value + 3000000) from outbox.message_seq";
     let pool = PgPool::connect(url).await.expect("connect");
@@ -201,9 +201,9 @@ async fn a_login_that_may_make_roles_gives_itself_what_it_needs() {
         .migrate()
         .await
         .expect("migrate");
-    let found = rights(&url).await;
+    let found = privileges(&url).await;
     assert!(is_well(&found), "{found:?}");
-    house_is_kept(&url).await;
+    maintenance_runs(&url).await;
 }
 
 /// Runs the commands between a hint's backticks: SQL by a superuser, `outbox migrate` by the owner.
@@ -220,7 +220,7 @@ async fn apply(cure: &str, database: &TestDb, owner: &str) {
 }
 
 #[tokio::test]
-async fn what_a_login_without_rights_left_undone_is_said_and_the_cure_is_one() {
+async fn steps_skipped_for_lack_of_privileges_are_reported_with_a_working_hint() {
     let server = own_server().await;
     let database = TestDb::on(&server).await.expect("database");
     let (url, name) = tenant(&database).await;
@@ -229,14 +229,14 @@ async fn what_a_login_without_rights_left_undone_is_said_and_the_cure_is_one() {
         .migrate()
         .await
         .expect("migrate");
-    house_is_kept(&url).await;
-    let undone = rights(&url).await;
+    maintenance_runs(&url).await;
+    let undone = privileges(&url).await;
     let ill = undone.iter().filter(|f| f.severity == Severity::Warning);
     assert_eq!(ill.count(), 1, "{undone:?}");
     apply(&undone[0].cure, &database, &url).await;
-    let cured = rights(&url).await;
+    let cured = privileges(&url).await;
     assert!(is_well(&cured), "{cured:?}");
-    house_is_kept(&url).await;
+    maintenance_runs(&url).await;
     // The new roles have their privileges too.
     let relay = database.login("outbox_relay, outbox_operator").await;
     let relay = connect(&relay.expect("a login"), "outbox").await;
@@ -254,16 +254,16 @@ async fn what_a_login_without_rights_left_undone_is_said_and_the_cure_is_one() {
     }
 
     let reader = database.login("outbox_reader").await.expect("a login");
-    for ailment in [
+    for problem in [
         "alter function outbox.accept(text, uuid) owner to postgres",
         "alter function outbox.maintain_empty(interval) owner to postgres",
         "grant execute on function outbox.maintain_drop(), outbox.accept(text, uuid) to public",
         "alter role outbox_relay reset row_security",
         "alter table outbox.message enable row level security; alter table outbox.kept enable row level security",
     ] {
-        run(database.pool(), ailment).await;
+        run(database.pool(), problem).await;
         // Use a login that can still run the doctor with this problem.
-        let login = match ailment.contains("row level security") {
+        let login = match problem.contains("row level security") {
             true => &url,
             false => &reader,
         };
@@ -272,7 +272,7 @@ async fn what_a_login_without_rights_left_undone_is_said_and_the_cure_is_one() {
             .doctor()
             .await
             .expect("doctor");
-        let found = findings.iter().find(|f| !f.cure.is_empty()).expect(ailment);
+        let found = findings.iter().find(|f| !f.cure.is_empty()).expect(problem);
         apply(&found.cure, &database, &url).await;
         let left = connect(login, "outbox")
             .await
@@ -280,8 +280,8 @@ async fn what_a_login_without_rights_left_undone_is_said_and_the_cure_is_one() {
             .await
             .expect("doctor");
         let left: Vec<_> = left.iter().filter(|f| f.check == found.check).collect();
-        assert_eq!(left[0].severity, Severity::Ok, "{ailment}: {left:?}");
-        house_is_kept(&url).await;
+        assert_eq!(left[0].severity, Severity::Ok, "{problem}: {left:?}");
+        maintenance_runs(&url).await;
     }
 }
 

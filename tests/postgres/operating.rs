@@ -62,7 +62,7 @@ fn of(findings: Vec<Finding>) -> Finding {
 }
 
 #[tokio::test]
-async fn the_doctor_names_a_destination_that_nobody_serves_and_its_cure_works() {
+async fn doctor_names_an_unserved_destination_and_its_hint_works() {
     let stage = Stage::new().await;
     let both = [destination("d", &["*"]), destination("left", &["*"])];
     stage.store.declare(&both).await.expect("declare");
@@ -147,7 +147,7 @@ async fn other_destinations_are_delivered_while_one_is_renamed_or_removed() {
 }
 
 #[tokio::test]
-async fn a_relay_that_starts_waits_for_whoever_renames_its_destination_and_for_nobody_else() {
+async fn starting_relay_waits_only_for_a_rename_of_its_own_destination() {
     let stage = Stage::new().await;
     let declared = ["d", "old"].map(|name| destination(name, &["t"]));
     stage.store.declare(&declared).await.expect("declare");

@@ -20,7 +20,7 @@ use crate::stage::{GAPS_STORED, Stage};
 /// Width of the first partitions.
 pub const WIDTH: Seq = 1_000_000;
 
-async fn keep_house(stage: &Stage) -> Maintained {
+async fn run_maintenance(stage: &Stage) -> Maintained {
     stage
         .store
         .maintain(&keep_nothing())
@@ -29,9 +29,9 @@ async fn keep_house(stage: &Stage) -> Maintained {
 }
 
 /// Runs maintenance rounds until `done`, because a writer's lock can defer any one of them.
-async fn keep_house_until(stage: &Stage, done: impl Fn(&Maintained) -> bool) -> Maintained {
+async fn maintain_until(stage: &Stage, done: impl Fn(&Maintained) -> bool) -> Maintained {
     for _ in 0..1_000 {
-        let round = keep_house(stage).await;
+        let round = run_maintenance(stage).await;
         if done(&round) {
             return round;
         }
@@ -76,9 +76,9 @@ pub async fn settle_without_gaps(session: &mut dyn Session, late: Vec<Seq>) -> S
 async fn partitions_are_attached_ahead_until_eight_stand() {
     let stage = Stage::new().await;
     stage.skip_to(3 * WIDTH + 5).await;
-    let round = keep_house(&stage).await;
+    let round = run_maintenance(&stage).await;
     assert!(round.partitions_attached >= 3, "{round:?}");
-    assert_eq!(keep_house(&stage).await.partitions_attached, 0);
+    assert_eq!(run_maintenance(&stage).await.partitions_attached, 0);
     let ahead = "select count(*) from outbox.partitions() where lo > 3000005";
     assert_eq!(stage.number(ahead).await, 8);
 }
@@ -87,7 +87,7 @@ async fn partitions_are_attached_ahead_until_eight_stand() {
 async fn an_attached_partition_takes_rows_with_every_default_and_index_of_the_log() {
     let stage = Stage::new().await;
     stage.skip_to(8 * WIDTH - 3).await;
-    keep_house(&stage).await;
+    run_maintenance(&stage).await;
     stage.enqueue(messages("t", 6)).await;
     let there = "select count(*) from outbox.message where seq > 7999997 and xid is not null \
                  and created_at is not null";
@@ -109,7 +109,7 @@ async fn an_insert_beyond_the_last_partition_lands_in_the_net_and_is_read_in_ord
     let mut session = stage.lead_all("d").await;
     stage.skip_to(8 * WIDTH - 3).await;
     stage.enqueue(messages("t", 10)).await;
-    let round = keep_house(&stage).await;
+    let round = run_maintenance(&stage).await;
     assert!(
         round.default_rows > 0 && round.partitions_attached > 0,
         "{round:?}"
@@ -117,18 +117,18 @@ async fn an_insert_beyond_the_last_partition_lands_in_the_net_and_is_read_in_ord
     stage.skip_to(9 * WIDTH).await;
     stage.enqueue(messages("t", 5)).await;
     assert_eq!(
-        keep_house(&stage).await.default_rows,
+        run_maintenance(&stage).await.default_rows,
         round.default_rows,
         "the net is left behind"
     );
     let seqs = read_and_settle(&mut *session, 15).await;
     assert!(seqs.windows(2).all(|w| w[0] < w[1]), "{seqs:?}");
-    let emptied = keep_house_until(&stage, |round| round.default_rows == 0).await;
+    let emptied = maintain_until(&stage, |round| round.default_rows == 0).await;
     assert!(emptied.partitions_emptied > 0, "{emptied:?}");
 }
 
 #[tokio::test]
-async fn a_partition_that_everybody_is_done_with_is_emptied_and_what_is_needed_is_kept() {
+async fn passed_partition_is_emptied_and_needed_messages_are_kept() {
     let stage = Stage::new().await;
     let mut session = stage.lead_all("d").await;
     stage.enqueue(keyed("t", "k", 20)).await;
@@ -144,7 +144,7 @@ async fn a_partition_that_everybody_is_done_with_is_emptied_and_what_is_needed_i
     };
     let young = stage.store.maintain(&week).await.expect("maintain");
     assert_eq!(young.partitions_emptied, 0, "not yet old");
-    let round = keep_house(&stage).await;
+    let round = run_maintenance(&stage).await;
     assert_eq!((round.partitions_emptied, round.kept), (1, 1), "{round:?}");
     assert_eq!(stage.number("select count(*) from outbox.message").await, 2);
     assert_eq!(
@@ -157,7 +157,7 @@ async fn a_partition_that_everybody_is_done_with_is_emptied_and_what_is_needed_i
         ..Settlement::default()
     };
     session.settle(&remove).await.expect("settle");
-    keep_house(&stage).await;
+    run_maintenance(&stage).await;
     assert_eq!(
         stage.number("select count(*) from outbox.kept").await,
         0,
@@ -174,10 +174,10 @@ async fn the_slowest_destination_keeps_its_partition() {
     stage.skip_to(WIDTH).await;
     stage.enqueue(messages("t", 5)).await;
     read_and_settle(&mut *fast, 10).await;
-    assert_eq!(keep_house(&stage).await.partitions_emptied, 0);
+    assert_eq!(run_maintenance(&stage).await.partitions_emptied, 0);
     let mut slow = lead(&stage.store, "slow", "second").await;
     read_and_settle(&mut *slow, 10).await;
-    assert_eq!(keep_house(&stage).await.partitions_emptied, 1);
+    assert_eq!(run_maintenance(&stage).await.partitions_emptied, 1);
 }
 
 #[tokio::test]
@@ -186,7 +186,7 @@ async fn a_store_without_destinations_keeps_everything() {
     stage.enqueue(messages("t", 5)).await;
     stage.skip_to(WIDTH).await;
     stage.enqueue(messages("t", 5)).await;
-    assert_eq!(keep_house(&stage).await.partitions_emptied, 0);
+    assert_eq!(run_maintenance(&stage).await.partitions_emptied, 0);
     let mut session = stage.lead_all("d").await;
     assert_eq!(read(&mut *session, 10).await.len(), 10);
 }
@@ -202,7 +202,7 @@ async fn an_open_transaction_keeps_its_partition_until_its_message_was_read() {
     let all = read(&mut *session, 10).await;
     session.settle(&through(all[9].seq)).await.expect("settle");
     assert_eq!(
-        keep_house(&stage).await.partitions_emptied,
+        run_maintenance(&stage).await.partitions_emptied,
         0,
         "its gap is open"
     );
@@ -214,7 +214,7 @@ async fn an_open_transaction_keeps_its_partition_until_its_message_was_read() {
              update outbox.progress_0 set gaps = '{}'",
         )
         .await;
-    let round = keep_house(&stage).await;
+    let round = run_maintenance(&stage).await;
     assert_eq!(round.partitions_emptied, 0);
     assert!(round.put_off > 0, "{round:?}");
     stage
@@ -223,7 +223,7 @@ async fn an_open_transaction_keeps_its_partition_until_its_message_was_read() {
 
     open.commit().await.expect("commit");
     assert_eq!(read_and_settle(&mut *session, 1).await, [6]);
-    assert_eq!(keep_house(&stage).await.partitions_emptied, 1);
+    assert_eq!(run_maintenance(&stage).await.partitions_emptied, 1);
 }
 
 /// Enqueues single messages until `stop`. A statement fails after a lock wait of one second, which
@@ -275,7 +275,7 @@ async fn no_insert_fails_or_waits_while_partitions_come_and_go() {
     let mut sum = Maintained::default();
     let mut round = async |seen: &mut usize| {
         *seen += turn(&mut *session).await;
-        let round = keep_house(&stage).await;
+        let round = run_maintenance(&stage).await;
         assert_eq!(round.default_rows, 0, "partitions are there in time");
         sum.partitions_attached += round.partitions_attached;
         sum.partitions_emptied += round.partitions_emptied;
@@ -318,7 +318,7 @@ async fn no_insert_fails_or_waits_while_partitions_come_and_go() {
 }
 
 #[tokio::test]
-async fn empty_shells_are_dropped_one_in_a_round_and_never_while_somebody_waits() {
+async fn empty_partitions_are_dropped_one_in_a_round_and_never_while_a_session_waits() {
     let stage = Stage::new().await;
     let mut session = stage.lead_all("d").await;
     for partition in 0..8 {
@@ -331,21 +331,21 @@ async fn empty_shells_are_dropped_one_in_a_round_and_never_while_somebody_waits(
         .execute(&mut *reader)
         .await
         .expect("read");
-    let round = keep_house(&stage).await;
+    let round = run_maintenance(&stage).await;
     assert_eq!((round.partitions_dropped, round.partitions_emptied), (0, 0));
     assert!(round.put_off > 0, "{round:?}");
     reader.commit().await.expect("commit");
 
-    let round = keep_house(&stage).await;
+    let round = run_maintenance(&stage).await;
     assert_eq!(
         (round.partitions_emptied, round.partitions_dropped),
         (7, 1),
         "{round:?}"
     );
-    assert_eq!(keep_house(&stage).await.partitions_dropped, 1);
-    assert_eq!(keep_house(&stage).await.partitions_dropped, 1);
+    assert_eq!(run_maintenance(&stage).await.partitions_dropped, 1);
+    assert_eq!(run_maintenance(&stage).await.partitions_dropped, 1);
     assert_eq!(
-        keep_house(&stage).await.partitions_dropped,
+        run_maintenance(&stage).await.partitions_dropped,
         0,
         "the last four are left alone"
     );
@@ -370,14 +370,14 @@ async fn progress_survives_the_rotation_of_its_tables_again_and_again() {
             .execute(stage.pool())
             .await
             .expect("fill");
-        keep_house(&stage).await;
+        run_maintenance(&stage).await;
         assert_eq!(stage.number(rotated).await, active);
         let busy = "select cursor from outbox.progress where destination = 'busy'";
         assert_eq!(stage.number(busy).await, turn * 1_000_000 + 20_000);
         let quiet = "select count(*) from outbox.progress where destination = 'quiet'";
         assert_eq!(stage.number(quiet).await, 1);
     }
-    keep_house(&stage).await;
+    run_maintenance(&stage).await;
     assert_eq!(stage.number(rotated).await, 1, "a small table stays");
 }
 
@@ -430,7 +430,7 @@ async fn a_settle_that_is_being_written_stays_newer_than_what_a_rotation_copies(
     .execute(&mut *settle)
     .await
     .expect("settle");
-    keep_house(&stage).await;
+    run_maintenance(&stage).await;
     assert_eq!(
         stage
             .number("select active::bigint from outbox.rotation")
@@ -457,9 +457,9 @@ async fn one_maintainer_works_at_a_time() {
         more: true,
         ..Maintained::default()
     };
-    assert_eq!(keep_house(&stage).await, nothing_done);
+    assert_eq!(run_maintenance(&stage).await, nothing_done);
     other.rollback().await.expect("rollback");
-    assert!(keep_house(&stage).await.partitions_attached > 0);
+    assert!(run_maintenance(&stage).await.partitions_attached > 0);
 }
 
 #[tokio::test]
@@ -475,7 +475,7 @@ async fn a_relay_long_dead_is_removed_unless_it_leads() {
              where instance in ('dead', 'first')",
         )
         .await;
-    keep_house(&stage).await;
+    run_maintenance(&stage).await;
     let left: Vec<String> = sqlx::query_scalar("select instance from outbox.relay order by 1")
         .fetch_all(stage.pool())
         .await

@@ -12,7 +12,7 @@ use sqlx::{AssertSqlSafe, Connection, PgConnection};
 use crate::stage::{Stage, connect};
 
 /// Returns the server's error for `sql`, or `ok`.
-async fn said(connection: &mut PgConnection, sql: &str) -> String {
+async fn response(connection: &mut PgConnection, sql: &str) -> String {
     let done = sqlx::raw_sql(AssertSqlSafe(sql.to_owned()));
     match done.execute(connection).await {
         Ok(_) => "ok".to_owned(),
@@ -50,11 +50,11 @@ async fn an_operator_moves_no_cursor_and_signs_with_its_own_name() {
         "select outbox.rename_destination('d', 'd')",
         "insert into outbox.route (destination, pattern, like_pattern, from_seq) values ('d', 'a', '\\', 1)",
     ] {
-        assert_ne!(said(&mut operator, sql).await, "ok", "{sql}");
+        assert_ne!(response(&mut operator, sql).await, "ok", "{sql}");
     }
     assert_eq!(stage.number(CURSOR).await, 5);
     let sql = "select outbox.leave_request('d', 'resend', '{7}', null)";
-    assert_eq!(said(&mut operator, sql).await, "ok");
+    assert_eq!(response(&mut operator, sql).await, "ok");
     let own: (bool,) = sqlx::query_as("select created_by = session_user from outbox.request")
         .fetch_one(&mut operator)
         .await
@@ -74,7 +74,7 @@ async fn an_adoption_skips_no_message_that_is_yet_to_be_committed() {
     let mut operator = login(&stage, "outbox_operator").await;
     let adopt =
         "select outbox.adopt_progress('d', (select incarnation from outbox.progress), false)";
-    assert_eq!(said(&mut operator, adopt).await, "ok");
+    assert_eq!(response(&mut operator, adopt).await, "ok");
     drop(session);
     let mut session = lead(&stage.store, "d", "second").await;
     open.commit().await.expect("commit");
@@ -90,14 +90,14 @@ async fn a_new_destination_begins_within_the_log() {
     let mut operator = login(&stage, "outbox_operator").await;
     let config = serde_json::to_string(&destination("new", &["*"])).expect("JSON");
     let sql = format!("select outbox.add_destination('new', '{config}', false)");
-    assert_eq!(said(&mut operator, &sql).await, "ok");
+    assert_eq!(response(&mut operator, &sql).await, "ok");
     for beyond in [-1, 4] {
         let sql = format!("select outbox.begin_progress('new', '', {beyond})");
-        let refused = said(&mut operator, &sql).await;
+        let refused = response(&mut operator, &sql).await;
         assert!(refused.contains("the log ends at 3"), "{refused}");
     }
     let sql = "select outbox.begin_progress('new', '', 3)";
-    assert_eq!(said(&mut operator, sql).await, "ok");
+    assert_eq!(response(&mut operator, sql).await, "ok");
 }
 
 /// A configuration that no relay can parse would stop the destination.
@@ -123,7 +123,7 @@ async fn an_operator_writes_no_destination_that_a_relay_cannot_read() {
         "jsonb_set(config, '{retry,max,secs}', '-1')",
         r#"jsonb_set(config, '{start,at}', '"now"')"#,
     ] {
-        let refused = said(
+        let refused = response(
             &mut operator,
             &format!(
                 "select outbox.change_destination(name, {config}, false) from outbox.destination"
@@ -153,12 +153,12 @@ async fn a_relay_moves_a_cursor_forward_within_the_log_and_only_under_its_lease(
     half_way(&stage).await;
     let mut relay = login(&stage, "outbox_relay").await;
     // Every relay can read the lease's owner.
-    assert_eq!(said(&mut relay, &settle(1, "first", 9, 10)).await, "ok");
+    assert_eq!(response(&mut relay, &settle(1, "first", 9, 10)).await, "ok");
     assert_eq!(stage.number(CURSOR).await, 5, "another login has the lease");
     let release = "select outbox.release('d', 'first', 1)";
-    assert_eq!(said(&mut relay, release).await, "ok");
+    assert_eq!(response(&mut relay, release).await, "ok");
     let claim = "select outbox.claim('d', 'second', 'first', 1)";
-    assert_eq!(said(&mut relay, claim).await, "ok");
+    assert_eq!(response(&mut relay, claim).await, "ok");
     for sql in [
         "insert into outbox.progress_0 (destination, incarnation, epoch, cursor, high_water) values ('d', '', 9, 9, 9)",
         "update outbox.lease set epoch = 9223372036854775807",
@@ -166,21 +166,27 @@ async fn a_relay_moves_a_cursor_forward_within_the_log_and_only_under_its_lease(
         "delete from outbox.unrouted",
         "update outbox.request set applied_at = now()",
     ] {
-        let refused = said(&mut relay, sql).await;
+        let refused = response(&mut relay, sql).await;
         assert!(refused.contains("permission denied"), "{sql}: {refused}");
     }
     for (cursor, high_water) in [(4, 10), (11, 11), (6, 11), (9, 8)] {
-        let refused = said(&mut relay, &settle(2, "second", cursor, high_water)).await;
+        let refused = response(&mut relay, &settle(2, "second", cursor, high_water)).await;
         assert!(
             refused.contains("stands at 5 and the log ends at 10"),
             "{refused}"
         );
     }
     for (epoch, owner) in [(1, "second"), (2, "first")] {
-        assert_eq!(said(&mut relay, &settle(epoch, owner, 9, 10)).await, "ok");
+        assert_eq!(
+            response(&mut relay, &settle(epoch, owner, 9, 10)).await,
+            "ok"
+        );
         assert_eq!(stage.number(CURSOR).await, 5, "the lease is another's");
     }
-    assert_eq!(said(&mut relay, &settle(2, "second", 9, 10)).await, "ok");
+    assert_eq!(
+        response(&mut relay, &settle(2, "second", 9, 10)).await,
+        "ok"
+    );
     assert_eq!(stage.number(CURSOR).await, 9);
 }
 
@@ -214,19 +220,19 @@ async fn only_an_operator_has_messages_removed_sooner() {
         "select outbox.maintain_empty('0')",
         "select outbox.maintain_sweep('0')",
     ] {
-        assert_eq!(said(&mut sql, call).await, "ok", "{call}");
+        assert_eq!(response(&mut sql, call).await, "ok", "{call}");
     }
     // Eight days when it is compared, and a year and a half in the future when it is subtracted.
     for call in ["maintain_advance", "maintain_empty", "maintain_sweep"] {
         let call = format!("select outbox.{call}('-1200 mons 36008 days')");
-        let refused = said(&mut sql, &call).await;
+        let refused = response(&mut sql, &call).await;
         assert!(
             refused.contains("give an interval of at least 0"),
             "{call}: {refused}"
         );
     }
     assert_eq!(stage.number("select count(*) from outbox.message").await, 6);
-    let refused = said(&mut sql, "update outbox.keeping set retention = '0'").await;
+    let refused = response(&mut sql, "update outbox.keeping set retention = '0'").await;
     assert!(refused.contains("permission denied"), "{refused}");
 
     let both = stage.database.login("outbox_relay, outbox_operator").await;
@@ -251,7 +257,7 @@ async fn only_an_operator_has_messages_removed_sooner() {
 
 /// Any role that can connect can hold any advisory lock indefinitely.
 #[tokio::test]
-async fn nothing_waits_for_a_lock_that_a_stranger_can_hold() {
+async fn nothing_waits_for_a_lock_that_an_untrusted_role_can_hold() {
     let stage = Stage::new().await;
     let functions: Vec<String> = sqlx::query_scalar(
         "select p.oid::regprocedure::text from pg_proc p
@@ -266,15 +272,15 @@ async fn nothing_waits_for_a_lock_that_a_stranger_can_hold() {
     }
 
     // The locks that earlier releases took, and that of sqlx's migrator.
-    let mut stranger = login(&stage, "").await;
+    let mut untrusted = login(&stage, "").await;
     let hold = "select pg_advisory_lock(hashtextextended(k, 0))
                   from unnest(array['outbox maintenance', 'outbox declare', 'outbox strict k', 'inbox:outbox']) k";
-    assert_eq!(said(&mut stranger, hold).await, "ok");
+    assert_eq!(response(&mut untrusted, hold).await, "ok");
     stage
         .run("insert into outbox.topic values ('strict', true); select outbox.enqueue('strict', '1', key => 'k')")
         .await;
     stage.skip_to(3_000_000).await;
-    let patience = Duration::from_secs(30);
+    let time_limit = Duration::from_secs(30);
     let work = async {
         stage.store.migrate().await.expect("migrate");
         stage.store.inbox().migrate().await.expect("the inbox");
@@ -284,7 +290,7 @@ async fn nothing_waits_for_a_lock_that_a_stranger_can_hold() {
         assert!(round.expect("maintain").partitions_attached > 0);
         claim(&stage.store, "d", "relay").await;
     };
-    tokio::time::timeout(patience, work)
+    tokio::time::timeout(time_limit, work)
         .await
         .expect("nobody waits");
 }
@@ -331,13 +337,13 @@ async fn rows_of_strict_keys_go_when_there_are_many_and_locked_ones_stay() {
 }
 
 #[tokio::test]
-async fn a_consumer_that_is_a_roles_own_is_nobody_elses() {
+async fn consumer_that_a_role_owns_is_denied_to_other_roles() {
     let stage = Stage::new().await;
     let mut billing = login(&stage, "outbox_writer").await;
     let mut other = login(&stage, "outbox_writer").await;
     let accept = "select outbox.accept('billing', gen_random_uuid())";
     assert_eq!(
-        said(&mut other, accept).await,
+        response(&mut other, accept).await,
         "ok",
         "nobody has said whose it is"
     );
@@ -348,14 +354,14 @@ async fn a_consumer_that_is_a_roles_own_is_nobody_elses() {
     let own =
         sqlx::query("insert into outbox.consumer (name, role) values ('billing', $1)").bind(&name);
     own.execute(stage.pool()).await.expect("insert");
-    assert_eq!(said(&mut billing, accept).await, "ok");
-    let refused = said(&mut other, accept).await;
+    assert_eq!(response(&mut billing, accept).await, "ok");
+    let refused = response(&mut other, accept).await;
     assert!(
         refused.contains(&format!("for members of role {name}")),
         "{refused}"
     );
     assert_eq!(
-        said(
+        response(
             &mut other,
             "select outbox.accept('mail', gen_random_uuid())"
         )
@@ -366,7 +372,7 @@ async fn a_consumer_that_is_a_roles_own_is_nobody_elses() {
         "delete from outbox.consumer",
         "insert into outbox.consumer values ('mail', 'me')",
     ] {
-        let refused = said(&mut other, sql).await;
+        let refused = response(&mut other, sql).await;
         assert!(refused.contains("permission denied"), "{sql}: {refused}");
     }
 }

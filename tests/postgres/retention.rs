@@ -20,7 +20,7 @@ const HOUR: Duration = Duration::from_secs(3_600);
 const RETENTION: Duration = Duration::from_secs(7 * 24 * 3_600);
 const MARGIN: Duration = Duration::from_secs(21 * 3_600);
 
-async fn keep_house(stage: &Stage) -> Maintained {
+async fn run_maintenance(stage: &Stage) -> Maintained {
     let week = Maintenance {
         retention: RETENTION,
         removes: true,
@@ -57,13 +57,13 @@ async fn a_quiet_log_keeps_its_retention_though_its_partition_never_fills() {
     let mut session = stage.lead_all("d").await;
     stage.enqueue(messages("t", 5)).await;
     read_and_settle(&mut *session, 5).await;
-    keep_house(&stage).await;
+    run_maintenance(&stage).await;
     assert_eq!(last_seq(&stage).await, 5, "its messages are young");
 
     pass(&stage, MARGIN + HOUR).await;
-    keep_house(&stage).await;
+    run_maintenance(&stage).await;
     assert_eq!(last_seq(&stage).await, WIDTH, "the next partition is next");
-    keep_house(&stage).await;
+    run_maintenance(&stage).await;
     assert_eq!(last_seq(&stage).await, WIDTH, "once");
     stage.enqueue(messages("t", 3)).await;
     assert_eq!(
@@ -72,7 +72,7 @@ async fn a_quiet_log_keeps_its_retention_though_its_partition_never_fills() {
     );
 
     pass(&stage, RETENTION - MARGIN).await;
-    let round = keep_house(&stage).await;
+    let round = run_maintenance(&stage).await;
     assert_eq!(round.partitions_emptied, 1, "{round:?}");
     assert_eq!(stage.number("select count(*) from outbox.message").await, 3);
 }
@@ -84,7 +84,7 @@ async fn a_log_that_fell_silent_is_emptied_as_well() {
     stage.enqueue(messages("t", 5)).await;
     read_and_settle(&mut *session, 5).await;
     pass(&stage, RETENTION + HOUR).await;
-    let round = keep_house(&stage).await;
+    let round = run_maintenance(&stage).await;
     assert_eq!(round.partitions_emptied, 1, "{round:?}");
     assert_eq!(stage.number("select count(*) from outbox.message").await, 0);
 }
@@ -96,18 +96,18 @@ async fn messages_that_fell_into_the_default_partition_keep_their_retention() {
     stage.skip_to(8 * WIDTH + 5).await;
     stage.enqueue(messages("t", 5)).await;
     read_and_settle(&mut *session, 5).await;
-    assert_eq!(keep_house(&stage).await.default_rows, 5);
+    assert_eq!(run_maintenance(&stage).await.default_rows, 5);
     pass(&stage, MARGIN + HOUR).await;
-    keep_house(&stage).await;
+    run_maintenance(&stage).await;
     stage.enqueue(messages("t", 5)).await;
     read_and_settle(&mut *session, 5).await;
     assert_eq!(
-        keep_house(&stage).await.default_rows,
+        run_maintenance(&stage).await.default_rows,
         5,
         "new ones go elsewhere"
     );
     pass(&stage, RETENTION).await;
-    assert_eq!(keep_house(&stage).await.default_rows, 0);
+    assert_eq!(run_maintenance(&stage).await.default_rows, 0);
 }
 
 #[tokio::test]
@@ -125,7 +125,7 @@ async fn what_expired_or_was_discarded_is_kept_no_longer_than_the_rest() {
     settle_rows(&mut *session, &all, rows.collect()).await;
     settle_without_gaps(&mut *session, Vec::new()).await;
     pass(&stage, MARGIN + HOUR).await;
-    keep_house(&stage).await;
+    run_maintenance(&stage).await;
     let rows = "select count(*) from outbox.delivery";
     assert_eq!(
         stage.number(rows).await,
@@ -133,8 +133,8 @@ async fn what_expired_or_was_discarded_is_kept_no_longer_than_the_rest() {
         "they tell what became of a message"
     );
     pass(&stage, RETENTION).await;
-    assert_eq!(keep_house(&stage).await.partitions_emptied, 1);
-    keep_house(&stage).await;
+    assert_eq!(run_maintenance(&stage).await.partitions_emptied, 1);
+    run_maintenance(&stage).await;
     assert_eq!(stage.number(rows).await, 1);
     assert_eq!(
         stage.number("select seq from outbox.kept").await,
@@ -156,7 +156,7 @@ async fn the_sequence_moves_on_under_writers_without_losing_or_repeating_a_messa
     let mut seen = 0;
     let moving = async {
         while last_seq(&stage).await < WIDTH {
-            keep_house(&stage).await;
+            run_maintenance(&stage).await;
         }
         stop.cancel();
     };
@@ -299,7 +299,7 @@ impl Simulation {
             self.deliver("slow").await;
         }
         for _ in 0..3 {
-            keep_house(&self.stage).await;
+            run_maintenance(&self.stage).await;
         }
     }
 

@@ -219,7 +219,7 @@ async fn an_operator_can_decide_everything_and_touch_no_message() {
 }
 
 #[tokio::test]
-async fn a_relay_alone_starts_with_what_is_declared_and_is_told_who_may_declare_more() {
+async fn relay_role_starts_with_declared_destinations_and_gets_a_hint_for_new_ones() {
     let stage = Stage::new().await;
     let declared = [destination("d", &["*"])];
     stage.store.declare(&declared).await.expect("declare");
@@ -290,7 +290,7 @@ async fn a_reader_sees_everything_and_changes_nothing() {
 }
 
 #[tokio::test]
-async fn a_login_without_a_role_of_ours_is_told_which_to_grant() {
+async fn error_names_the_role_that_a_login_lacks() {
     let stage = Stage::new().await;
     let url = stage.database.login("").await.expect("create a login");
     let refused = connect(&url, "outbox")
@@ -308,7 +308,7 @@ async fn a_login_without_a_role_of_ours_is_told_which_to_grant() {
 }
 
 #[tokio::test]
-async fn everything_that_runs_with_anothers_rights_pins_its_path_and_is_closed_to_the_public() {
+async fn security_definer_functions_pin_their_path_and_are_closed_to_public() {
     let stage = Stage::new().await;
     let loose: Vec<String> = sqlx::query_scalar(
         "select p.oid::regprocedure::text from pg_proc p join pg_roles o on o.oid = p.proowner
@@ -332,7 +332,7 @@ async fn everything_that_runs_with_anothers_rights_pins_its_path_and_is_closed_t
 }
 
 #[tokio::test]
-async fn a_writers_own_schema_cannot_take_over_a_function_that_runs_with_more_rights() {
+async fn writers_schema_cannot_hijack_a_security_definer_function() {
     let stage = Stage::new().await;
     let mut writer = login(&stage, "outbox_writer").await;
     stage

@@ -26,7 +26,7 @@ use crate::stage::{Stage, connect};
 /// The key of every message, by which the meter knows their rows.
 const KEY: &str = "metered-key";
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A store behind a meter.
 struct Metered {
@@ -207,7 +207,7 @@ async fn a_rolled_back_gap_closes_in_every_session() {
             tokio::task::yield_now().await;
         }
     };
-    let closed = tokio::time::timeout(PATIENCE, closing).await;
+    let closed = tokio::time::timeout(TIMEOUT, closing).await;
     closed.expect("the gaps close");
 }
 
@@ -323,7 +323,7 @@ async fn a_relay_with_twenty_destinations_reads_each_message_about_once() {
     let settled = async |seq| {
         let cursor = "select min(cursor) from outbox.progress";
         let all = async || Ok(stage.number(cursor).await >= seq);
-        let done = until("every destination has settled", PATIENCE, all).await;
+        let done = until("every destination has settled", TIMEOUT, all).await;
         done.expect("in time");
     };
     // Every session is open once a message has passed it.

@@ -36,7 +36,7 @@ async fn headers_that_are_none_spoil_their_own_message_only() {
 
 /// A `SQL_ASCII` database accepts any bytes as text.
 #[tokio::test]
-async fn a_text_that_is_none_spoils_its_own_message_only() {
+async fn invalid_text_affects_only_its_own_message() {
     let stage = Stage::new().await;
     let name = format!("{}_ascii", stage.database.name());
     let create = format!(

@@ -47,7 +47,7 @@ async fn nothing_is_read(database: &TestDb, owner: &str) {
     let letters = store.inbox().dead_letters(&letters).await;
     let visitor = crate::visits::visitor(database.url(), "outbox");
     let visit = visitor.visit("relay", std::time::Duration::MAX).await;
-    for said in [
+    for response in [
         schema.cure.clone(),
         visit.expect_err("visit").to_string(),
         store.check().await.expect_err("check").to_string(),
@@ -60,15 +60,15 @@ async fn nothing_is_read(database: &TestDb, owner: &str) {
         letters.expect_err("dead letters").to_string(),
     ] {
         assert!(
-            said.contains(&format!("log in as {owner} instead")),
-            "{said}"
+            response.contains(&format!("log in as {owner} instead")),
+            "{response}"
         );
     }
     assert!(!sprung(database).await, "the tenant's code has run");
 }
 
 #[tokio::test]
-async fn a_superuser_looks_into_no_schema_that_somebody_else_has_made() {
+async fn superuser_reads_no_schema_that_another_role_created() {
     let database = TestDb::new().await;
     as_superuser(&database, TRAP).await;
     let (mut tenant, name) = tenant(&database).await;
@@ -87,7 +87,7 @@ async fn a_superuser_looks_into_no_schema_that_somebody_else_has_made() {
 
 /// `grant all on all tables` is common, and includes the TRIGGER privilege.
 #[tokio::test]
-async fn a_superuser_springs_no_trigger_that_somebody_was_allowed_to_make() {
+async fn superuser_fires_no_trigger_that_another_role_created() {
     let database = TestDb::new().await;
     as_superuser(&database, TRAP).await;
     let store = connect(database.url(), "outbox").await;
@@ -143,7 +143,7 @@ async fn a_superuser_meets_no_condition_of_a_trigger_that_is_not_the_outboxs() {
 
 /// `outbox migrate` grants each role the privileges that a table lists.
 #[tokio::test]
-async fn what_somebody_writes_into_the_table_of_rights_is_not_run() {
+async fn sql_in_the_table_of_privileges_is_not_run() {
     let database = TestDb::new().await;
     let store = connect(database.url(), "outbox").await;
     store.migrate().await.expect("migrate");
@@ -177,8 +177,8 @@ async fn what_somebody_writes_into_the_table_of_rights_is_not_run() {
 
 /// A role that may create schemas can give its own schema that name at any moment.
 #[tokio::test]
-async fn a_schema_that_changes_its_name_while_a_superuser_looks_is_not_read() {
-    const LOOKS: usize = 150;
+async fn schema_that_is_renamed_during_a_superusers_check_is_not_read() {
+    const READS: usize = 150;
     let database = TestDb::new().await;
     as_superuser(&database, TRAP).await;
     let (mut tenant, _) = tenant(&database).await;
@@ -194,7 +194,7 @@ async fn a_schema_that_changes_its_name_while_a_superuser_looks_is_not_read() {
     .expect("plant");
     let store = connect(database.url(), "outbox").await;
     let looking = async {
-        for _ in 0..LOOKS {
+        for _ in 0..READS {
             store.status().await.expect_err("there is no outbox");
         }
     };
@@ -218,7 +218,7 @@ async fn a_schema_that_changes_its_name_while_a_superuser_looks_is_not_read() {
 /// A login that may act as the owner of other outboxes during its migration cannot do so
 /// afterwards.
 #[tokio::test]
-async fn a_trigger_in_somebodys_own_outbox_has_no_rights_in_another_one() {
+async fn trigger_in_a_tenants_outbox_has_no_privileges_in_another() {
     // Roles belong to the cluster, and other tests check this role's members.
     let server = Server::start(ServerOptions::default()).await;
     let server = server.expect("a server");

@@ -7,6 +7,7 @@
 //! - `parameters`: translates other clients' names, and adds the service file and `PG*` variables.
 //! - `config`, `security`: validate the values.
 //! - `connector`: tries the hosts in turn; `attempt` connects to one of them.
+//! - `address`: names the database without credentials.
 //! - `password`: password providers and the password file.
 //! - `tunnel`: performs the handshake for options that sqlx cannot enforce.
 

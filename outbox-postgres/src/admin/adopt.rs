@@ -5,8 +5,8 @@ use sqlx::{PgConnection, Row};
 
 use crate::connect::pool::Loan;
 use crate::error::{OrStoreError, store_error};
-use crate::schema::admin_db::Desk;
-use crate::schema::identity::{Identity, Known};
+use crate::schema::admin_db::AdminDb;
+use crate::schema::identity::{Identity, StoredIdentity};
 use crate::schema::preconditions;
 use crate::schema::recovery::{self, Search};
 use crate::sql::{
@@ -17,17 +17,23 @@ use crate::sql::{
 const CONTEXT: &str = "adopt the store";
 
 /// What [`adopt`] would do.
-pub(crate) async fn adoption(desk: &Desk<'_>) -> Result<Adoption, StoreError> {
-    let mut tx = begin(desk).await?;
-    let identity = Identity::read(&mut tx, desk.statements).await?;
-    let was = |known: &Known| format!("{}, reached at {}", known.home, known.places.join(", "));
-    let is_linked = preconditions::is_linked(&mut tx, desk.statements).await?;
+pub(crate) async fn adoption(db: &AdminDb<'_>) -> Result<Adoption, StoreError> {
+    let mut tx = begin(db).await?;
+    let identity = Identity::read(&mut tx, db.statements).await?;
+    let was = |known: &StoredIdentity| {
+        format!(
+            "{}, reached at {}",
+            known.location,
+            known.addresses.join(", ")
+        )
+    };
+    let is_linked = preconditions::is_linked(&mut tx, db.statements).await?;
     let unlinked = (!is_linked).then(|| preconditions::UNLINKED.to_owned());
     Ok(Adoption {
         was: identity.known.as_ref().map(was),
-        is: format!("{}, reached at {}", identity.here, desk.place),
-        problem: unlinked.or(identity.find(desk.place).err()),
-        destinations: destinations(desk, &mut tx)
+        is: format!("{}, reached at {}", identity.here, db.address),
+        problem: unlinked.or(identity.find(db.address).err()),
+        destinations: destinations(db, &mut tx)
             .await?
             .into_iter()
             .map(|(name, cursor)| Standing {
@@ -41,38 +47,38 @@ pub(crate) async fn adoption(desk: &Desk<'_>) -> Result<Adoption, StoreError> {
 /// Starts a new history at this location, rewrites every destination's progress under it, and
 /// returns the destinations' names. All leases end, so the leaders resume under the new history.
 /// Sequences are advanced and skipped messages are moved first.
-pub(crate) async fn adopt(desk: &Desk<'_>) -> Result<Vec<String>, StoreError> {
-    let mut tx = begin(desk).await?;
-    desk.query(ADMIN_DECLARE_LOCK)
+pub(crate) async fn adopt(db: &AdminDb<'_>) -> Result<Vec<String>, StoreError> {
+    let mut tx = begin(db).await?;
+    db.query(ADMIN_DECLARE_LOCK)
         .execute(&mut *tx)
         .await
         .or_store(CONTEXT)?;
-    relink(desk, &mut tx).await?;
-    let Identity { known, here, .. } = Identity::read(&mut tx, desk.statements).await?;
+    relink(db, &mut tx).await?;
+    let Identity { known, here, .. } = Identity::read(&mut tx, db.statements).await?;
     // Whether the xids in the stored progress belong to this cluster.
-    let same_cluster = known.is_some_and(|known| known.home.system == here.system);
+    let same_cluster = known.is_some_and(|known| known.location.system == here.system);
     let search = Search::Everything { same_cluster };
-    let recovered = recovery::recover(&mut tx, desk.statements, search).await;
+    let recovered = recovery::recover(&mut tx, db.statements, search).await;
     recovered.map_err(recovery::failed)?;
-    let new = Known::new(&here, desk.place);
-    new.bind(desk.query(ADMIN_ADOPT_IDENTITY))
+    let new = StoredIdentity::new(&here, db.address);
+    new.bind(db.query(ADMIN_ADOPT_IDENTITY))
         .execute(&mut *tx)
         .await
         .or_store(CONTEXT)?;
-    let destinations = destinations(desk, &mut tx).await?;
+    let destinations = destinations(db, &mut tx).await?;
     for (name, cursor) in &destinations {
         let history = new.history.to_string();
         if cursor.is_none() {
             // Its progress was lost. Start from the beginning, because a duplicate is better than a
             // loss.
-            let first = desk.query(ADMIN_PROGRESS_INSERT).bind(name).bind(&history);
+            let first = db.query(ADMIN_PROGRESS_INSERT).bind(name).bind(&history);
             first
                 .bind(0 as Seq)
                 .execute(&mut *tx)
                 .await
                 .or_store(CONTEXT)?;
         }
-        desk.query(ADMIN_ADOPT_PROGRESS)
+        db.query(ADMIN_ADOPT_PROGRESS)
             .bind(name)
             .bind(history)
             .bind(same_cluster)
@@ -80,18 +86,18 @@ pub(crate) async fn adopt(desk: &Desk<'_>) -> Result<Vec<String>, StoreError> {
             .await
             .or_store(CONTEXT)?;
     }
-    let repaired = desk.query(ADMIN_REPAIR_RECORDS).execute(&mut *tx).await;
+    let repaired = db.query(ADMIN_REPAIR_RECORDS).execute(&mut *tx).await;
     repaired.or_store(CONTEXT)?;
     tx.commit().await.or_store(CONTEXT)?;
     Ok(destinations.into_iter().map(|(name, _)| name).collect())
 }
 
 /// Binds the sequence and the views to tables that have replaced the outbox's own.
-async fn relink(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<(), StoreError> {
-    if preconditions::is_linked(tx, desk.statements).await? {
+async fn relink(db: &AdminDb<'_>, tx: &mut PgConnection) -> Result<(), StoreError> {
+    if preconditions::is_linked(tx, db.statements).await? {
         return Ok(());
     }
-    let relinked = desk.query(ADMIN_RELINK).execute(tx).await;
+    let relinked = db.query(ADMIN_RELINK).execute(tx).await;
     relinked.map(drop).map_err(|error| match error {
         sqlx::Error::Database(error) => StoreError::Refused {
             problem: format!(
@@ -106,9 +112,9 @@ async fn relink(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<(), StoreError
 }
 
 /// Begins a transaction, and rejects a standby: it cannot report its identity or be adopted.
-async fn begin(desk: &Desk<'_>) -> Result<Loan, StoreError> {
-    let mut tx = desk.begin().await?;
-    let row = desk.query(ADMIN_RECOVERY).fetch_one(&mut *tx).await;
+async fn begin(db: &AdminDb<'_>) -> Result<Loan, StoreError> {
+    let mut tx = db.begin().await?;
+    let row = db.query(ADMIN_RECOVERY).fetch_one(&mut *tx).await;
     match row.and_then(|row| row.try_get(0)).or_store(CONTEXT)? {
         false => Ok(tx),
         true => Err(StoreError::Refused {
@@ -120,10 +126,10 @@ async fn begin(desk: &Desk<'_>) -> Result<Loan, StoreError> {
 
 /// Each destination with its cursor, by name.
 async fn destinations(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
 ) -> Result<Vec<(String, Option<Seq>)>, StoreError> {
-    let rows = desk.query(ADMIN_DESTINATIONS).fetch_all(tx).await;
+    let rows = db.query(ADMIN_DESTINATIONS).fetch_all(tx).await;
     let rows = rows.or_store(CONTEXT)?;
     let each = rows
         .iter()

@@ -6,17 +6,17 @@ use sqlx::Row;
 use sqlx::postgres::PgRow;
 
 use crate::error::OrStoreError;
-use crate::schema::admin_db::Desk;
+use crate::schema::admin_db::AdminDb;
 use crate::sql::ADMIN_AUDIT;
 
 /// The newest decisions that match.
 pub(crate) async fn audit(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     filter: &AuditFilter,
 ) -> Result<Vec<Decision>, StoreError> {
     const CONTEXT: &str = "read the audit log";
-    let mut tx = desk.begin().await?;
-    let decided = desk.query(ADMIN_AUDIT).bind(filter.since);
+    let mut tx = db.begin().await?;
+    let decided = db.query(ADMIN_AUDIT).bind(filter.since);
     let decided = decided.bind(filter.before).bind(i64::from(filter.limit));
     let rows = decided.fetch_all(&mut *tx).await.or_store(CONTEXT)?;
     let rows = rows.iter().map(decision).collect::<sqlx::Result<_>>();

@@ -7,7 +7,7 @@ use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row};
 
 use crate::error::OrStoreError;
-use crate::schema::admin_db::Desk;
+use crate::schema::admin_db::AdminDb;
 use crate::sql::{
     CENSUS_AGES, CENSUS_DUE, CENSUS_FOLLOWERS, CENSUS_KEYS, CENSUS_OUTLINE, CENSUS_RECORDS,
     CENSUS_RESENT, CENSUS_UNREAD,
@@ -17,18 +17,13 @@ const CONTEXT: &str = "count waiting messages";
 
 /// Returns the tally of each destination, by name.
 pub(super) async fn tallies(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
     depth: Depth,
 ) -> Result<Vec<Tally>, StoreError> {
-    let rows = desk.query(CENSUS_OUTLINE).fetch_all(&mut *tx).await;
+    let rows = db.query(CENSUS_OUTLINE).fetch_all(&mut *tx).await;
     let outlines: Result<Vec<_>, _> = rows.or_store(CONTEXT)?.iter().map(outline).collect();
-    census::tallies(
-        &mut Prober { desk, tx },
-        &outlines.or_store(CONTEXT)?,
-        depth,
-    )
-    .await
+    census::tallies(&mut Prober { db, tx }, &outlines.or_store(CONTEXT)?, depth).await
 }
 
 fn outline(row: &PgRow) -> Result<Outline, sqlx::Error> {
@@ -50,7 +45,7 @@ fn outline(row: &PgRow) -> Result<Outline, sqlx::Error> {
 }
 
 struct Prober<'a> {
-    desk: &'a Desk<'a>,
+    db: &'a AdminDb<'a>,
     tx: &'a mut PgConnection,
 }
 
@@ -62,7 +57,7 @@ impl Census for Prober<'_> {
         spans: &[Span<'_>],
         rows: i64,
     ) -> Result<Vec<Probe>, StoreError> {
-        let query = self.desk.query(match part {
+        let query = self.db.query(match part {
             Part::Unread => CENSUS_UNREAD,
             Part::Followers => CENSUS_FOLLOWERS,
             Part::Records | Part::Scheduled => CENSUS_RECORDS,

@@ -10,7 +10,7 @@ use sqlx::{AssertSqlSafe, PgConnection, Row};
 
 use super::messages;
 use crate::error::OrStoreError;
-use crate::schema::admin_db::Desk;
+use crate::schema::admin_db::AdminDb;
 use crate::schema::recovery::{self, Search};
 use crate::sql::{
     ADMIN_DECLARE_LOCK, ADMIN_DECLARED, ADMIN_DECLARED_NOW, ADMIN_DESTINATION,
@@ -34,29 +34,29 @@ select coalesce((
 
 /// Creates or updates these destinations in one transaction.
 pub(crate) async fn declare(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     destinations: &[Destination],
 ) -> Result<(), StoreError> {
     for destination in destinations {
         check_destination(destination)?;
     }
-    if is_declared(desk, destinations).await? {
+    if is_declared(db, destinations).await? {
         // A starting relay must not wait for the removal or renaming of another destination.
         return Ok(());
     }
-    let mut tx = desk.begin().await?;
-    desk.query(ADMIN_DECLARE_LOCK)
+    let mut tx = db.begin().await?;
+    db.query(ADMIN_DECLARE_LOCK)
         .execute(&mut *tx)
         .await
         .or_store(CONTEXT)?;
     // Read under the lock, because the routes of two declarations must not overlap.
-    let last_seq = last_seq(desk, &mut tx).await?;
+    let last_seq = last_seq(db, &mut tx).await?;
     let mut closed = false;
     for destination in destinations {
-        closed |= declare_one(desk, &mut tx, destination, last_seq).await?;
+        closed |= declare_one(db, &mut tx, destination, last_seq).await?;
     }
     if closed {
-        desk.query(ADMIN_ROUTES_CHANGED)
+        db.query(ADMIN_ROUTES_CHANGED)
             .execute(&mut *tx)
             .await
             .or_store(CONTEXT)?;
@@ -65,10 +65,10 @@ pub(crate) async fn declare(
 }
 
 /// Returns whether the store already has these declarations, and none is being removed or renamed.
-async fn is_declared(desk: &Desk<'_>, destinations: &[Destination]) -> Result<bool, StoreError> {
-    let mut tx = desk.begin().await?;
+async fn is_declared(db: &AdminDb<'_>, destinations: &[Destination]) -> Result<bool, StoreError> {
+    let mut tx = db.begin().await?;
     let names: Vec<&str> = destinations.iter().map(|d| d.name.as_str()).collect();
-    let rows = desk.query(ADMIN_DECLARED_NOW).bind(names);
+    let rows = db.query(ADMIN_DECLARED_NOW).bind(names);
     let stored = configs(rows.fetch_all(&mut *tx).await)?;
     Ok(destinations.iter().all(|wanted| {
         let known = stored.iter().find(|known| known.name == wanted.name);
@@ -77,9 +77,9 @@ async fn is_declared(desk: &Desk<'_>, destinations: &[Destination]) -> Result<bo
 }
 
 /// The destinations as they were declared last.
-pub(crate) async fn declared(desk: &Desk<'_>) -> Result<Vec<Destination>, StoreError> {
-    let mut tx = desk.begin().await?;
-    configs(desk.query(ADMIN_DECLARED).fetch_all(&mut *tx).await)
+pub(crate) async fn declared(db: &AdminDb<'_>) -> Result<Vec<Destination>, StoreError> {
+    let mut tx = db.begin().await?;
+    configs(db.query(ADMIN_DECLARED).fetch_all(&mut *tx).await)
 }
 
 fn configs(rows: sqlx::Result<Vec<PgRow>>) -> Result<Vec<Destination>, StoreError> {
@@ -90,9 +90,9 @@ fn configs(rows: sqlx::Result<Vec<PgRow>>) -> Result<Vec<Destination>, StoreErro
 }
 
 /// Returns the last allocated seq, including those of open transactions.
-pub(super) async fn last_seq(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<Seq, StoreError> {
+pub(super) async fn last_seq(db: &AdminDb<'_>, tx: &mut PgConnection) -> Result<Seq, StoreError> {
     let context = "read the sequence";
-    let row = desk
+    let row = db
         .query(ADMIN_LAST_SEQ)
         .fetch_one(tx)
         .await
@@ -102,19 +102,19 @@ pub(super) async fn last_seq(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<S
 
 /// Returns whether a route of a known destination was closed.
 async fn declare_one(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
     destination: &Destination,
     last_seq: Seq,
 ) -> Result<bool, StoreError> {
-    let known = desk
+    let known = db
         .query(ADMIN_DESTINATION)
         .bind(&destination.name)
         .fetch_optional(&mut *tx)
         .await
         .or_store(CONTEXT)?;
     let Some(known) = known else {
-        create(desk, tx, destination, last_seq).await?;
+        create(db, tx, destination, last_seq).await?;
         return Ok(false);
     };
     let Json(stored): Json<Destination> = known.try_get(0).or_store(CONTEXT)?;
@@ -124,7 +124,7 @@ async fn declare_one(
         return Ok(false);
     };
     for pattern in &plan.close {
-        desk.query(ADMIN_ROUTE_CLOSE)
+        db.query(ADMIN_ROUTE_CLOSE)
             .bind(&destination.name)
             .bind(pattern)
             .execute(&mut *tx)
@@ -132,9 +132,9 @@ async fn declare_one(
             .or_store(CONTEXT)?;
     }
     for pattern in &plan.open {
-        open(desk, tx, destination, pattern, last_seq + 1).await?;
+        open(db, tx, destination, pattern, last_seq + 1).await?;
     }
-    desk.query(ADMIN_DESTINATION_UPDATE)
+    db.query(ADMIN_DESTINATION_UPDATE)
         .bind(&destination.name)
         .bind(Json(&plan.config))
         .bind(plan.paused)
@@ -145,22 +145,22 @@ async fn declare_one(
 }
 
 async fn create(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
     destination: &Destination,
     last_seq: Seq,
 ) -> Result<(), StoreError> {
-    let renamed_to = renamed_to(desk, tx, &destination.name).await?;
+    let renamed_to = renamed_to(db, tx, &destination.name).await?;
     let plan = Declaration::create(destination, renamed_to.as_deref())?;
-    let left = desk.query(ADMIN_LEFT_PROGRESS).bind(&destination.name);
+    let left = db.query(ADMIN_LEFT_PROGRESS).bind(&destination.name);
     let left = left.fetch_optional(&mut *tx).await.or_store(CONTEXT)?;
     let cursor = match (&left, &destination.start) {
         (Some(left), _) => left.try_get(0).or_store(CONTEXT)?,
         (None, Start::Beginning) => 0,
         (None, Start::End) => last_seq,
-        (None, Start::At(time)) => first_since(desk, tx, *time, last_seq).await? - 1,
+        (None, Start::At(time)) => first_since(db, tx, *time, last_seq).await? - 1,
     };
-    desk.query(ADMIN_DESTINATION_INSERT)
+    db.query(ADMIN_DESTINATION_INSERT)
         .bind(&destination.name)
         .bind(Json(&plan.config))
         .bind(plan.paused)
@@ -168,7 +168,7 @@ async fn create(
         .await
         .or_store(CONTEXT)?;
     if left.is_none() {
-        desk.query(ADMIN_PROGRESS_INSERT)
+        db.query(ADMIN_PROGRESS_INSERT)
             .bind(&destination.name)
             .bind(NO_HISTORY)
             .bind(cursor)
@@ -177,13 +177,13 @@ async fn create(
             .or_store(CONTEXT)?;
     } else {
         // No relay has checked the sequence against this cursor while the destination was gone.
-        let recovered = recovery::recover(tx, desk.statements, Search::Sample).await;
+        let recovered = recovery::recover(tx, db.statements, Search::Sample).await;
         recovered.map_err(recovery::failed)?;
     }
     for pattern in &plan.open {
-        open(desk, tx, destination, pattern, cursor + 1).await?;
+        open(db, tx, destination, pattern, cursor + 1).await?;
     }
-    desk.query(ADMIN_UNROUTED_COVERED)
+    db.query(ADMIN_UNROUTED_COVERED)
         .bind(&destination.name)
         .bind(cursor)
         .execute(tx)
@@ -194,13 +194,13 @@ async fn create(
 
 /// Returns the seq at which a destination starts that must get every message from `time` on.
 async fn first_since(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
     time: DateTime<Utc>,
     last_seq: Seq,
 ) -> Result<Seq, StoreError> {
-    let from = messages::seq_at(desk, tx, messages::search_from(time)).await?;
-    let query = sqlx::query_scalar(AssertSqlSafe(in_schema(FIRST_NOT_BEFORE, desk.schema)));
+    let from = messages::seq_at(db, tx, messages::search_from(time)).await?;
+    let query = sqlx::query_scalar(AssertSqlSafe(in_schema(FIRST_NOT_BEFORE, db.schema)));
     let query = query.persistent(false).bind(from).bind(last_seq);
     let first = query.bind(messages::clamped(time)).fetch_one(tx).await;
     first.or_store(CONTEXT)
@@ -208,7 +208,7 @@ async fn first_since(
 
 /// Returns the destination that was formerly called `name`.
 pub(super) async fn renamed_to(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
     name: &str,
 ) -> Result<Option<String>, StoreError> {
@@ -216,19 +216,19 @@ pub(super) async fn renamed_to(
     if name.contains('\0') {
         return Ok(None);
     }
-    let row = desk.query(ADMIN_FORMER).bind(name).fetch_optional(tx).await;
+    let row = db.query(ADMIN_FORMER).bind(name).fetch_optional(tx).await;
     let row = row.or_store(CONTEXT)?;
     row.map(|row| row.try_get(0)).transpose().or_store(CONTEXT)
 }
 
 async fn open(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
     destination: &Destination,
     pattern: &TopicPattern,
     from: Seq,
 ) -> Result<(), StoreError> {
-    desk.query(ADMIN_ROUTE_OPEN)
+    db.query(ADMIN_ROUTE_OPEN)
         .bind(&destination.name)
         .bind(pattern.as_str())
         .bind(from)

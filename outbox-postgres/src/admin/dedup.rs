@@ -7,7 +7,7 @@ use sqlx::postgres::PgRow;
 
 use crate::error::OrStoreError;
 use crate::handle::PostgresStore;
-use crate::schema::role::{OPERATOR, READER, Takes};
+use crate::schema::role::{NeedsRole, OPERATOR, READER};
 use crate::sql::{ADMIN_DEDUP, ADMIN_DEDUP_RELEASE, Statement};
 
 #[async_trait]
@@ -16,7 +16,7 @@ impl DedupAdmin for PostgresStore {
     async fn holder(&self, topic: &str, key: &str) -> Result<Option<DedupHolder>, StoreError> {
         const DOING: &str = "read the dedup key";
         let rows = for_key(self, ADMIN_DEDUP, topic, key, DOING).await;
-        let rows = rows.takes(READER, self.pool())?;
+        let rows = rows.needs_role(READER, self.pool())?;
         let holder = |row: &PgRow| Ok(DedupHolder::new(row.try_get(0)?, row.try_get(1)?));
         rows.first().map(holder).transpose().or_store(DOING)
     }
@@ -24,7 +24,7 @@ impl DedupAdmin for PostgresStore {
     async fn release_key(&self, topic: &str, key: &str) -> Result<bool, StoreError> {
         const DOING: &str = "release the dedup key";
         let rows = for_key(self, ADMIN_DEDUP_RELEASE, topic, key, DOING).await;
-        rows.takes(OPERATOR, self.pool())?[0]
+        rows.needs_role(OPERATOR, self.pool())?[0]
             .try_get(0)
             .or_store(DOING)
     }
@@ -42,7 +42,7 @@ async fn for_key(
     if key.contains('\0') {
         return Err(InvalidMessage::Nul { field: "dedup_key" }.into());
     }
-    let desk = store.desk();
-    desk.fetch(desk.query(statement).bind(topic).bind(key), doing)
+    let db = store.admin_db();
+    db.fetch(db.query(statement).bind(topic).bind(key), doing)
         .await
 }

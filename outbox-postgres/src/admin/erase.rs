@@ -10,9 +10,9 @@ use sqlx::{AssertSqlSafe, PgConnection};
 use uuid::Uuid;
 
 use crate::enqueue::Outbox;
-use crate::error::{OrStoreError, damaged};
+use crate::error::{OrStoreError, corrupt};
 use crate::handle::PostgresStore;
-use crate::schema::role::{OPERATOR, RELAY, Takes};
+use crate::schema::role::{NeedsRole, OPERATOR, RELAY};
 
 const CONTEXT: &str = "erase";
 
@@ -99,10 +99,10 @@ impl Erase for PostgresStore {
 
     async fn record_name(&self, name: &str) -> Result<(), StoreError> {
         const RECORD: &str = "record the store's name";
-        let mut tx = self.desk().begin().await?;
+        let mut tx = self.admin_db().begin().await?;
         let query = sqlx::query(AssertSqlSafe(in_schema(RECORD_NAME, self.schema())));
         let recorded = query.persistent(false).bind(name).execute(&mut *tx).await;
-        recorded.or_store(RECORD).takes(RELAY, self.pool())?;
+        recorded.or_store(RECORD).needs_role(RELAY, self.pool())?;
         tx.commit().await.or_store(RECORD)
     }
 }
@@ -123,9 +123,9 @@ async fn as_operator(
     dry_run: bool,
     with_details: bool,
 ) -> Result<Returned, StoreError> {
-    let mut tx = store.desk().begin().await?;
+    let mut tx = store.admin_db().begin().await?;
     let erased = call(&mut tx, store.schema(), subjects, dry_run, with_details).await;
-    let erased = erased.takes(OPERATOR, store.pool())?;
+    let erased = erased.needs_role(OPERATOR, store.pool())?;
     tx.commit().await.or_store(CONTEXT)?;
     Ok(erased)
 }
@@ -153,5 +153,5 @@ async fn call(
         }
         counts => counts.or_store(CONTEXT)?,
     };
-    serde_json::from_str(&counts).map_err(|error| damaged(CONTEXT, error.to_string()))
+    serde_json::from_str(&counts).map_err(|error| corrupt(CONTEXT, error.to_string()))
 }

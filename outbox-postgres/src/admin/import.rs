@@ -5,8 +5,8 @@ use sqlx::{PgConnection, Row};
 
 use crate::connect::charset::storable;
 use crate::enqueue::Outbox;
-use crate::error::{OrStoreError, damaged};
-use crate::schema::admin_db::Desk;
+use crate::error::{OrStoreError, corrupt};
+use crate::schema::admin_db::AdminDb;
 use crate::sql::{ADMIN_IMPORT_MOVE, ADMIN_IMPORT_POSITION};
 
 /// Longest name of a source: an absolute path.
@@ -14,7 +14,7 @@ const SOURCE_BYTES_MAX: usize = 4_096;
 
 /// Enqueues `messages` and moves the position of `source`, in one transaction.
 pub(crate) async fn import(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     source: &str,
     from: u64,
     to: u64,
@@ -34,9 +34,9 @@ pub(crate) async fn import(
         store_rules::import_position(from)?,
         store_rules::import_position(to)?,
     );
-    let mut tx = desk.begin().await?;
+    let mut tx = db.begin().await?;
     let stored = storable(&mut tx, source).await.or_store(context)?;
-    let moved = desk
+    let moved = db
         .query(ADMIN_IMPORT_MOVE)
         .bind(stored)
         .bind(old)
@@ -45,10 +45,10 @@ pub(crate) async fn import(
         .await
         .or_store(context)?;
     if moved.rows_affected() == 0 {
-        let found = read(desk, &mut tx, source).await?;
+        let found = read(db, &mut tx, source).await?;
         return Err(store_rules::import_conflict(source, from, found));
     }
-    let outbox = Outbox::with_schema(desk.schema).pooled();
+    let outbox = Outbox::with_schema(db.schema).pooled();
     outbox
         .enqueue_all(&mut tx, messages.iter().cloned())
         .await?;
@@ -56,18 +56,18 @@ pub(crate) async fn import(
 }
 
 /// The position of `source`: 0 when it was never imported.
-pub(crate) async fn import_position(desk: &Desk<'_>, source: &str) -> Result<u64, StoreError> {
-    let mut tx = desk.begin().await?;
-    let position = read(desk, &mut tx, source).await?;
+pub(crate) async fn import_position(db: &AdminDb<'_>, source: &str) -> Result<u64, StoreError> {
+    let mut tx = db.begin().await?;
+    let position = read(db, &mut tx, source).await?;
     tx.commit().await.or_store("read an import's position")?;
     Ok(position)
 }
 
-async fn read(desk: &Desk<'_>, tx: &mut PgConnection, source: &str) -> Result<u64, StoreError> {
+async fn read(db: &AdminDb<'_>, tx: &mut PgConnection, source: &str) -> Result<u64, StoreError> {
     let context = "read an import's position";
     let source = storable(tx, source).await.or_store(context)?;
-    let query = desk.query(ADMIN_IMPORT_POSITION).bind(source);
+    let query = db.query(ADMIN_IMPORT_POSITION).bind(source);
     let row = query.fetch_one(tx).await.or_store(context)?;
     let position: i64 = row.try_get(0).or_store(context)?;
-    u64::try_from(position).map_err(|_| damaged(context, format!("invalid position {position}")))
+    u64::try_from(position).map_err(|_| corrupt(context, format!("invalid position {position}")))
 }

@@ -19,7 +19,7 @@ use super::messages;
 use crate::connect::charset::storable_json;
 use crate::error::OrStoreError;
 use crate::handle::PostgresStore;
-use crate::schema::role::{OPERATOR, READER, RELAY, Takes};
+use crate::schema::role::{NeedsRole, OPERATOR, READER, RELAY};
 use crate::sql::{
     ADMIN_AUDIT_DETAILS, ADMIN_AUDIT_LETTERS, ADMIN_AUDIT_USERS, ADMIN_EVENTS, ADMIN_MESSAGES,
     ADMIN_SAMPLE_ADD, ADMIN_SAMPLES, ADMIN_SCAN, ADMIN_SEQS_BETWEEN,
@@ -35,7 +35,7 @@ impl Inspect for PostgresStore {
         since: Option<DateTime<Utc>>,
         until: Option<DateTime<Utc>>,
     ) -> Result<RangeInclusive<Seq>, StoreError> {
-        let query = self.desk().query(ADMIN_SEQS_BETWEEN);
+        let query = self.admin_db().query(ADMIN_SEQS_BETWEEN);
         let query = query.bind(since.map(messages::clamped));
         let query = query.bind(until.map(messages::clamped));
         let range = |row: &PgRow| Ok(row.try_get(0)?..=row.try_get(1)?);
@@ -45,7 +45,7 @@ impl Inspect for PostgresStore {
 
     async fn scan(&self, scan: &Scan) -> Result<Scanned, StoreError> {
         let except = scan.except_topics.iter().map(TopicPattern::to_like);
-        let query = (self.desk().query(ADMIN_SCAN))
+        let query = (self.admin_db().query(ADMIN_SCAN))
             .bind(scan.from)
             .bind(scan.through)
             .bind(i64::from(scan.rows))
@@ -70,38 +70,38 @@ impl Inspect for PostgresStore {
         payload_max: u32,
     ) -> Result<Vec<StoredMessage>, StoreError> {
         const CONTEXT: &str = "read messages";
-        let (desk, payload_max) = (self.desk(), int4(payload_max));
+        let (db, payload_max) = (self.admin_db(), int4(payload_max));
         let read = async {
-            let mut tx = desk.begin().await?;
-            let query = desk.query(ADMIN_MESSAGES).bind(seqs).bind(payload_max);
+            let mut tx = db.begin().await?;
+            let query = db.query(ADMIN_MESSAGES).bind(seqs).bind(payload_max);
             let rows = query.fetch_all(&mut *tx).await.or_store(CONTEXT)?;
             let messages: sqlx::Result<Vec<_>> = rows.iter().map(stored).collect();
             let mut messages = messages.or_store(CONTEXT)?;
             let mut details: Vec<_> = messages.iter_mut().map(|m| &mut m.detail).collect();
-            messages::add_deliveries(&desk, &mut tx, &mut details, payload_max).await?;
+            messages::add_deliveries(&db, &mut tx, &mut details, payload_max).await?;
             tx.commit().await.or_store(CONTEXT)?;
             Ok(messages)
         };
-        read.await.takes(READER, self.pool())
+        read.await.needs_role(READER, self.pool())
     }
 
     async fn delivery_events(&self, seq: Seq) -> Result<Vec<DeliveryEvent>, StoreError> {
-        let query = self.desk().query(ADMIN_EVENTS).bind(seq);
+        let query = self.admin_db().query(ADMIN_EVENTS).bind(seq);
         self.read_rows("read a message's attempts", query, event)
             .await
     }
 
     async fn add_sample(&self, at: DateTime<Utc>, sample: &Value) -> Result<(), StoreError> {
         const CONTEXT: &str = "record the history";
-        let desk = self.desk();
+        let db = self.admin_db();
         let add = async {
-            let mut tx = desk.begin().await?;
+            let mut tx = db.begin().await?;
             let sample = storable_json(&mut tx, sample).await.or_store(CONTEXT)?;
-            let query = desk.query(ADMIN_SAMPLE_ADD).bind(at).bind(sample);
+            let query = db.query(ADMIN_SAMPLE_ADD).bind(at).bind(sample);
             query.execute(&mut *tx).await.or_store(CONTEXT)?;
             tx.commit().await.or_store(CONTEXT)
         };
-        add.await.takes(RELAY, self.pool())
+        add.await.needs_role(RELAY, self.pool())
     }
 
     async fn samples(
@@ -109,7 +109,7 @@ impl Inspect for PostgresStore {
         since: DateTime<Utc>,
     ) -> Result<Vec<(DateTime<Utc>, Value)>, StoreError> {
         let query = self
-            .desk()
+            .admin_db()
             .query(ADMIN_SAMPLES)
             .bind(messages::clamped(since));
         let sample = |row: &PgRow| Ok((row.try_get(0)?, row.try_get(1)?));
@@ -132,7 +132,7 @@ impl Inspect for PostgresStore {
         &self,
         ids: RangeInclusive<i64>,
     ) -> Result<BTreeMap<i64, String>, StoreError> {
-        let query = self.desk().query(ADMIN_AUDIT_DETAILS);
+        let query = self.admin_db().query(ADMIN_AUDIT_DETAILS);
         let query = query.bind(*ids.start()).bind(*ids.end());
         let detail = |row: &PgRow| Ok((row.try_get(0)?, row.try_get(1)?));
         let details = self.read_rows("read the audit log", query, detail).await?;
@@ -146,22 +146,22 @@ impl Inspect for PostgresStore {
         letters: u64,
     ) -> Result<(), StoreError> {
         const CONTEXT: &str = "write an audit record";
-        let desk = self.desk();
+        let db = self.admin_db();
         let write = async {
-            let mut tx = desk.begin().await?;
-            let query = desk.query(ADMIN_AUDIT_LETTERS).bind(action);
+            let mut tx = db.begin().await?;
+            let query = db.query(ADMIN_AUDIT_LETTERS).bind(action);
             let query = query.bind(consumer).bind(letters.cast_signed());
             query.execute(&mut *tx).await.or_store(CONTEXT)?;
             tx.commit().await.or_store(CONTEXT)
         };
-        write.await.takes(OPERATOR, self.pool())
+        write.await.needs_role(OPERATOR, self.pool())
     }
 
     async fn audit_users(
         &self,
         ids: RangeInclusive<i64>,
     ) -> Result<BTreeMap<i64, String>, StoreError> {
-        let query = self.desk().query(ADMIN_AUDIT_USERS);
+        let query = self.admin_db().query(ADMIN_AUDIT_USERS);
         let query = query.bind(*ids.start()).bind(*ids.end());
         let user = |row: &PgRow| Ok((row.try_get(0)?, row.try_get(1)?));
         let users = self.read_rows("read the audit log", query, user).await?;
@@ -178,12 +178,12 @@ impl PostgresStore {
         read: fn(&PgRow) -> sqlx::Result<T>,
     ) -> Result<Vec<T>, StoreError> {
         let rows = async {
-            let mut tx = self.desk().begin().await?;
+            let mut tx = self.admin_db().begin().await?;
             let rows = query.fetch_all(&mut *tx).await.or_store(context)?;
             tx.commit().await.or_store(context)?;
             Ok(rows)
         };
-        let rows = rows.await.takes(READER, self.pool())?;
+        let rows = rows.await.needs_role(READER, self.pool())?;
         let rows: sqlx::Result<_> = rows.iter().map(read).collect();
         rows.or_store(context)
     }

@@ -10,12 +10,12 @@ use sqlx::Row;
 use sqlx::postgres::PgRow;
 
 use super::messages;
-use super::request::known;
+use super::request::require_destination;
 use crate::connect::charset::storable_json;
-use crate::error::{OrStoreError, damaged};
+use crate::error::{OrStoreError, corrupt};
 use crate::handle::PostgresStore;
-use crate::schema::admin_db::Desk;
-use crate::schema::role::{READER, RELAY, Takes};
+use crate::schema::admin_db::AdminDb;
+use crate::schema::role::{NeedsRole, READER, RELAY};
 use crate::sql::{ADMIN_COMMITTED, ADMIN_EXTENT, ADMIN_NOT_DUE, ADMIN_RECONCILED};
 
 const CONTEXT: &str = "read committed messages";
@@ -28,9 +28,9 @@ impl CommitLedger for PostgresStore {
         since: DateTime<Utc>,
         _until: DateTime<Utc>,
     ) -> Result<Extent, StoreError> {
-        let desk = self.desk();
-        let extent = self.until_failover(extent(&desk, since));
-        extent.await.takes(READER, self.pool())
+        let db = self.admin_db();
+        let extent = self.until_failover(extent(&db, since));
+        extent.await.needs_role(READER, self.pool())
     }
 
     async fn committed(
@@ -41,46 +41,48 @@ impl CommitLedger for PostgresStore {
         sent_by: DateTime<Utc>,
         limit: u32,
     ) -> Result<Vec<Committed>, StoreError> {
-        let desk = self.desk();
-        self.until_failover(committed(&desk, destination, (from, to), sent_by, limit))
+        let db = self.admin_db();
+        self.until_failover(committed(&db, destination, (from, to), sent_by, limit))
             .await
-            .takes(READER, self.pool())
+            .needs_role(READER, self.pool())
     }
 
     async fn not_due(&self, from: Seq, to: Seq) -> Result<Vec<Seq>, StoreError> {
-        let desk = self.desk();
+        let db = self.admin_db();
         let read = async {
-            let mut tx = desk.begin().await?;
-            let query = desk.query(ADMIN_NOT_DUE).bind(from).bind(to);
+            let mut tx = db.begin().await?;
+            let query = db.query(ADMIN_NOT_DUE).bind(from).bind(to);
             let row = query.fetch_one(&mut *tx).await.or_store(CONTEXT)?;
             row.try_get(0).or_store(CONTEXT)
         };
-        self.until_failover(read).await.takes(READER, self.pool())
+        self.until_failover(read)
+            .await
+            .needs_role(READER, self.pool())
     }
 
     async fn note_run(&self, destination: &str, run: &ReconciledRun) -> Result<bool, StoreError> {
-        let noted = note_run(&self.desk(), destination, run).await;
-        noted.takes(RELAY, self.pool()).map(|()| true)
+        let noted = note_run(&self.admin_db(), destination, run).await;
+        noted.needs_role(RELAY, self.pool()).map(|()| true)
     }
 }
 
 pub(crate) async fn note_run(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     destination: &str,
     run: &(impl serde::Serialize + Sync),
 ) -> Result<(), StoreError> {
     const CONTEXT: &str = "record the reconciliation result";
-    let mut tx = desk.begin().await?;
-    known(desk, &mut tx, destination).await?;
+    let mut tx = db.begin().await?;
+    require_destination(db, &mut tx, destination).await?;
     let run = storable_json(&mut tx, run).await.or_store(CONTEXT)?;
-    let note = desk.query(ADMIN_RECONCILED).bind(destination.to_owned());
+    let note = db.query(ADMIN_RECONCILED).bind(destination.to_owned());
     note.bind(run).execute(&mut *tx).await.or_store(CONTEXT)?;
     tx.commit().await.or_store(CONTEXT)
 }
 
-async fn extent(desk: &Desk<'_>, since: DateTime<Utc>) -> Result<Extent, StoreError> {
-    let mut tx = desk.begin().await?;
-    let extent = desk.query(ADMIN_EXTENT).bind(messages::search_from(since));
+async fn extent(db: &AdminDb<'_>, since: DateTime<Utc>) -> Result<Extent, StoreError> {
+    let mut tx = db.begin().await?;
+    let extent = db.query(ADMIN_EXTENT).bind(messages::search_from(since));
     let row = extent.fetch_one(&mut *tx).await.or_store(CONTEXT)?;
     let read = || {
         Ok(Extent {
@@ -94,15 +96,15 @@ async fn extent(desk: &Desk<'_>, since: DateTime<Utc>) -> Result<Extent, StoreEr
 }
 
 async fn committed(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     destination: &str,
     (from, to): (Seq, Seq),
     sent_by: DateTime<Utc>,
     limit: u32,
 ) -> Result<Vec<Committed>, StoreError> {
-    let mut tx = desk.begin().await?;
-    known(desk, &mut tx, destination).await?;
-    let query = desk.query(ADMIN_COMMITTED).bind(destination.to_owned());
+    let mut tx = db.begin().await?;
+    require_destination(db, &mut tx, destination).await?;
+    let query = db.query(ADMIN_COMMITTED).bind(destination.to_owned());
     let query = query
         .bind(from)
         .bind(to)
@@ -123,7 +125,7 @@ fn message(row: &PgRow, topics: &mut HashSet<Arc<str>>) -> Result<Committed, Sto
         topic
     });
     let fate = Fate::from_word(word);
-    let fate = fate.ok_or_else(|| damaged(CONTEXT, format!("unknown state {word:?}")))?;
+    let fate = fate.ok_or_else(|| corrupt(CONTEXT, format!("unknown state {word:?}")))?;
     let read = || {
         Ok(Committed {
             seq: row.try_get(0)?,

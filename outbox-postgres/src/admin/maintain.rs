@@ -14,7 +14,7 @@ use sqlx::{PgConnection, Postgres, Row};
 
 use crate::error::OrStoreError;
 use crate::handle::PostgresStore;
-use crate::schema::admin_db::Desk;
+use crate::schema::admin_db::AdminDb;
 use crate::schema::identity::Identity;
 use crate::schema::preconditions;
 use crate::schema::recovery::{self, Search};
@@ -60,7 +60,7 @@ pub(crate) async fn within(
     policy: &Maintenance,
     max_bytes: u64,
 ) -> Result<Maintained, StoreError> {
-    let disk = super::disk::measure(&store.desk()).await?;
+    let disk = super::disk::measure(&store.admin_db()).await?;
     let partition_bytes = (disk.slices.len() < SMALL_PARTITIONS_MAX)
         .then_some((max_bytes / PARTITIONS_IN_LIMIT).cast_signed());
     let limit = SizeLimit {
@@ -84,11 +84,11 @@ pub(crate) async fn maintain(
     policy: &Maintenance,
     limit: Option<SizeLimit>,
 ) -> Result<Maintained, StoreError> {
-    let desk = &store.desk();
+    let db = &store.admin_db();
     let mut done = Maintained::default();
     let retention = policy.retention.min(RETENTION_MAX).as_secs_f64();
     // Retention must not delete skipped messages. The other steps run even if the repair failed.
-    let recovered = match recover(desk, &mut done).await {
+    let recovered = match recover(db, &mut done).await {
         Err(outage @ StoreError::Outage(_)) => return Err(outage),
         recovered => recovered,
     };
@@ -99,33 +99,32 @@ pub(crate) async fn maintain(
         true => retention,
         false => RETENTION_MAX.as_secs_f64(),
     };
-    decide(desk, retention, &mut done).await?;
+    decide(db, retention, &mut done).await?;
     while done.partitions_attached < ATTACHED_MAX
-        && let Some(row) = attach(desk, &mut done).await?
+        && let Some(row) = attach(db, &mut done).await?
         && named(&row)?
     {
         done.partitions_attached += 1;
     }
     // This precedes emptying, so that a partition that has just received its last message can be
     // emptied in this round.
-    let advance = desk.query(MAINTAIN_ADVANCE).bind(retention);
+    let advance = db.query(MAINTAIN_ADVANCE).bind(retention);
     let partition_bytes = limit.as_ref().and_then(|limit| limit.partition_bytes);
-    run(desk, advance.bind(partition_bytes), &mut done).await?;
+    run(db, advance.bind(partition_bytes), &mut done).await?;
     let fitted = limit.as_ref().map_or(policy, |limit| &limit.fitted);
     let shortened = fitted.retention.as_secs_f64().min(retention);
-    done.more =
-        fitted.removes && !(is_sound && empty(desk, shortened, retention, &mut done).await?);
-    if let Some(row) = step(desk, MAINTAIN_DROP, None, &mut done).await? {
+    done.more = fitted.removes && !(is_sound && empty(db, shortened, retention, &mut done).await?);
+    if let Some(row) = step(db, MAINTAIN_DROP, None, &mut done).await? {
         done.partitions_dropped = u32::from(named(&row)?);
     }
-    step(desk, MAINTAIN_ROTATE, None, &mut done).await?;
+    step(db, MAINTAIN_ROTATE, None, &mut done).await?;
     // A restore may have loaded the kept messages, and not yet their delivery records.
     if is_sound {
-        step(desk, MAINTAIN_SWEEP, Some(forgotten), &mut done).await?;
+        step(db, MAINTAIN_SWEEP, Some(forgotten), &mut done).await?;
     }
-    step(desk, MAINTAIN_KEYS, None, &mut done).await?;
-    done.more |= !prune_dedup(desk, &mut done).await?;
-    if let Some(row) = step(desk, MAINTAIN_DEFAULT_ROWS, None, &mut done).await? {
+    step(db, MAINTAIN_KEYS, None, &mut done).await?;
+    done.more |= !prune_dedup(db, &mut done).await?;
+    if let Some(row) = step(db, MAINTAIN_DEFAULT_ROWS, None, &mut done).await? {
         done.default_rows = count(&row, 0)?;
     }
     recovered.map(|_| done)
@@ -133,19 +132,19 @@ pub(crate) async fn maintain(
 
 /// Repairs a sequence that went back. Returns false if skipped messages may remain: the step was
 /// deferred, or the store is a copy or has a replaced table, which only `adopt` repairs.
-async fn recover(desk: &Desk<'_>, done: &mut Maintained) -> Result<bool, StoreError> {
-    let mut tx = desk.begin_anywhere().await?;
+async fn recover(db: &AdminDb<'_>, done: &mut Maintained) -> Result<bool, StoreError> {
+    let mut tx = db.begin_unchecked().await?;
     let timeout = sqlx::raw_sql("set local lock_timeout = '50ms'");
     timeout.execute(&mut *tx).await.or_store(CONTEXT)?;
-    let identity = Identity::read(&mut tx, desk.statements).await?;
-    if identity.find(desk.place).is_err()
-        || !preconditions::is_linked(&mut tx, desk.statements).await?
+    let identity = Identity::read(&mut tx, db.statements).await?;
+    if identity.find(db.address).is_err()
+        || !preconditions::is_linked(&mut tx, db.statements).await?
     {
         return Ok(false);
     }
-    match recovery::recover(&mut tx, desk.statements, Search::Sample).await {
+    match recovery::recover(&mut tx, db.statements, Search::Sample).await {
         Ok(_) => tx.commit().await.or_store(CONTEXT).map(|()| true),
-        Err(error) if is_put_off(&error) => {
+        Err(error) if is_deferred(&error) => {
             done.put_off += 1;
             Ok(false)
         }
@@ -156,24 +155,24 @@ async fn recover(desk: &Desk<'_>, done: &mut Maintained) -> Result<bool, StoreEr
 /// Attaches one partition, in one protocol message that the server completes even if this process
 /// stops waiting. If the default partition has rows, writers wait while it is scanned, and a
 /// cancelled attempt would repeat that wait in every round.
-async fn attach(desk: &Desk<'_>, done: &mut Maintained) -> Result<Option<PgRow>, StoreError> {
-    let attach = desk.statements.get(MAINTAIN_ATTACH);
+async fn attach(db: &AdminDb<'_>, done: &mut Maintained) -> Result<Option<PgRow>, StoreError> {
+    let attach = db.statements.get(MAINTAIN_ATTACH);
     let attach = format!("{READ_COMMITTED}; {}", attach.as_str());
-    let rows = unless_put_off(desk.pool.script(attach).await?, done)?;
+    let rows = unless_deferred(db.pool.script(attach).await?, done)?;
     Ok(rows.and_then(|mut rows| rows.pop()))
 }
 
 /// Empties partitions whose retention has expired. Returns whether none is left.
 async fn empty(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     shortened: f64,
     retention: f64,
     done: &mut Maintained,
 ) -> Result<bool, StoreError> {
     while done.partitions_emptied < EMPTIED_MAX {
-        let mut tx = desk.begin_anywhere().await?;
-        let emptied = empty_one(desk, &mut tx, shortened, retention).await;
-        let Some(row) = unless_put_off(emptied, done)? else {
+        let mut tx = db.begin_unchecked().await?;
+        let emptied = empty_one(db, &mut tx, shortened, retention).await;
+        let Some(row) = unless_deferred(emptied, done)? else {
             return Ok(false);
         };
         match named(&row)? {
@@ -193,12 +192,12 @@ async fn empty(
 /// The store's retention is shortened only within `tx`. It changes with every round, and the audit
 /// log must record it only when it has deleted something.
 async fn empty_one(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
     shortened: f64,
     retention: f64,
 ) -> sqlx::Result<PgRow> {
-    let query = |statement, seconds: f64| desk.query(statement).bind(seconds);
+    let query = |statement, seconds: f64| db.query(statement).bind(seconds);
     let mut shortens = shortened < retention;
     if shortens {
         let decides = query(MAINTAIN_DECIDES, shortened).fetch_one(&mut *tx);
@@ -215,9 +214,9 @@ async fn empty_one(
 }
 
 /// Deletes expired dedup keys, and returns whether none is left.
-async fn prune_dedup(desk: &Desk<'_>, done: &mut Maintained) -> Result<bool, StoreError> {
+async fn prune_dedup(db: &AdminDb<'_>, done: &mut Maintained) -> Result<bool, StoreError> {
     for _ in 0..PRUNED_BATCHES_MAX {
-        match run(desk, desk.query(MAINTAIN_DEDUP).bind(PRUNED_ROWS), done).await? {
+        match run(db, db.query(MAINTAIN_DEDUP).bind(PRUNED_ROWS), done).await? {
             Some(row) if number(&row, 0)? < Some(PRUNED_ROWS.into()) => return Ok(true),
             Some(_) => {}
             None => break,
@@ -228,36 +227,36 @@ async fn prune_dedup(desk: &Desk<'_>, done: &mut Maintained) -> Result<bool, Sto
 
 /// Stores the retention if this login is an operator. The store keeps messages at least that long,
 /// so any other relay can extend the retention but not shorten it.
-async fn decide(desk: &Desk<'_>, retention: f64, done: &mut Maintained) -> Result<(), StoreError> {
-    let row = step(desk, MAINTAIN_DECIDES, Some(retention), done).await?;
+async fn decide(db: &AdminDb<'_>, retention: f64, done: &mut Maintained) -> Result<(), StoreError> {
+    let row = step(db, MAINTAIN_DECIDES, Some(retention), done).await?;
     let decides = row.map(|row| row.try_get(0)).transpose();
     if decides.or_store(CONTEXT)? == Some(true) {
-        step(desk, MAINTAIN_DECIDE, Some(retention), done).await?;
+        step(db, MAINTAIN_DECIDE, Some(retention), done).await?;
     }
     Ok(())
 }
 
 /// Runs one step in its own transaction. Returns `None` if it was deferred.
 async fn step(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     statement: Statement,
     retention: Option<f64>,
     done: &mut Maintained,
 ) -> Result<Option<PgRow>, StoreError> {
-    let mut query = desk.query(statement);
+    let mut query = db.query(statement);
     if let Some(seconds) = retention {
         query = query.bind(seconds);
     }
-    run(desk, query, done).await
+    run(db, query, done).await
 }
 
 async fn run(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     query: Query<'_, Postgres, PgArguments>,
     done: &mut Maintained,
 ) -> Result<Option<PgRow>, StoreError> {
-    let mut tx = desk.begin_anywhere().await?;
-    let row = unless_put_off(query.fetch_one(&mut *tx).await, done)?;
+    let mut tx = db.begin_unchecked().await?;
+    let row = unless_deferred(query.fetch_one(&mut *tx).await, done)?;
     if row.is_some() {
         tx.commit().await.or_store(CONTEXT)?;
     }
@@ -265,22 +264,22 @@ async fn run(
 }
 
 /// Returns a step's result, or `None` if it was deferred.
-fn unless_put_off<T>(
-    answer: sqlx::Result<T>,
+fn unless_deferred<T>(
+    result: sqlx::Result<T>,
     done: &mut Maintained,
 ) -> Result<Option<T>, StoreError> {
-    match answer {
-        Err(error) if is_put_off(&error) => {
+    match result {
+        Err(error) if is_deferred(&error) => {
             done.put_off += 1;
             Ok(None)
         }
-        answer => answer.map(Some).or_store(CONTEXT),
+        result => result.map(Some).or_store(CONTEXT),
     }
 }
 
 /// Returns whether another transaction holds the lock (55P03, 40P01), or wrote to the default
 /// partition just before the next one was attached (23514).
-fn is_put_off(error: &sqlx::Error) -> bool {
+fn is_deferred(error: &sqlx::Error) -> bool {
     let code = error.as_database_error().and_then(|error| error.code());
     matches!(code.as_deref(), Some("55P03" | "40P01" | "23514"))
 }

@@ -12,9 +12,9 @@ use uuid::Uuid;
 
 use super::declare::last_seq;
 use super::edit::edits;
-use super::request::known;
-use crate::error::{OrStoreError, damaged};
-use crate::schema::admin_db::Desk;
+use super::request::require_destination;
+use crate::error::{OrStoreError, corrupt};
+use crate::schema::admin_db::AdminDb;
 use crate::sql::{ADMIN_EXCEPTIONS, ADMIN_MESSAGE, ADMIN_MESSAGE_STATUSES, ADMIN_SEQ_AT};
 
 /// How much earlier a search by time starts: more than `created_at` and `seq` can differ in order.
@@ -30,16 +30,16 @@ pub(super) const ID_TIME_SLACK: TimeDelta = TimeDelta::minutes(10);
 
 /// Delivery rows and markers that match, by seq and destination.
 pub(crate) async fn exceptions(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     filter: &ExceptionFilter,
 ) -> Result<ExceptionPage, StoreError> {
     let context = "list delivery records";
-    let mut tx = desk.begin().await?;
+    let mut tx = db.begin().await?;
     // An empty result for a mistyped destination would suggest that it has no failures.
     if let Some(wanted) = &filter.destination {
-        known(desk, &mut tx, wanted).await?;
+        require_destination(db, &mut tx, wanted).await?;
     }
-    let rows = desk
+    let rows = db
         .query(ADMIN_EXCEPTIONS)
         .bind(&filter.destination)
         .bind(filter.state.map(DeliveryState::as_str))
@@ -64,7 +64,7 @@ fn exception(row: &PgRow) -> Result<ExceptionRow, StoreError> {
     let context = "read a delivery record";
     let state: String = row.try_get(5).or_store(context)?;
     let state = DeliveryState::from_word(&state)
-        .ok_or_else(|| damaged(context, format!("unknown state {state:?}")))?;
+        .ok_or_else(|| corrupt(context, format!("unknown state {state:?}")))?;
     let read = || {
         Ok(ExceptionRow {
             destination: row.try_get(0)?,
@@ -89,18 +89,18 @@ fn exception(row: &PgRow) -> Result<ExceptionRow, StoreError> {
 
 /// Returns one complete message, with its state at every destination.
 pub(crate) async fn message(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     id: Uuid,
 ) -> Result<Option<MessageDetail>, StoreError> {
     let context = "look up a message";
-    let mut tx = desk.begin().await?;
+    let mut tx = db.begin().await?;
     let mut found = None;
     for slack in [Some(ID_TIME_NEAR), Some(ID_TIME_SLACK), None] {
         let likely = match slack {
-            Some(slack) => stretch(desk, &mut tx, &[id], slack).await?,
+            Some(slack) => id_range(db, &mut tx, &[id], slack).await?,
             None => ALL,
         };
-        found = find(desk, &mut tx, id, likely).await?;
+        found = find(db, &mut tx, id, likely).await?;
         if found.is_some() || likely == ALL {
             break;
         }
@@ -109,14 +109,14 @@ pub(crate) async fn message(
         return Ok(None);
     };
     let mut detail = detail(&row).or_store(context)?;
-    add_deliveries(desk, &mut tx, &mut [&mut detail], i32::MAX - 1).await?;
+    add_deliveries(db, &mut tx, &mut [&mut detail], i32::MAX - 1).await?;
     tx.commit().await.or_store(context)?;
     Ok(Some(detail))
 }
 
 /// Adds their states and edits to `messages`, which are sorted by seq.
 pub(super) async fn add_deliveries(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
     messages: &mut [&mut MessageDetail],
     payload_max: i32,
@@ -125,7 +125,7 @@ pub(super) async fn add_deliveries(
     let seqs: Vec<Seq> = messages.iter().map(|m| m.seq).collect();
     let topics: Vec<_> = messages.iter().map(|m| m.topic.clone()).collect();
     let keys: Vec<_> = messages.iter().map(|m| m.key.clone()).collect();
-    let query = desk.query(ADMIN_MESSAGE_STATUSES).bind(&seqs);
+    let query = db.query(ADMIN_MESSAGE_STATUSES).bind(&seqs);
     let rows = query.bind(topics).bind(keys).fetch_all(&mut *tx).await;
     for row in rows.or_store(context)? {
         let read = || Ok((row.try_get(0)?, (row.try_get(1)?, row.try_get(2)?)));
@@ -134,7 +134,7 @@ pub(super) async fn add_deliveries(
             messages[at].statuses.push(status);
         }
     }
-    for (seq, edited) in edits(desk, tx, &seqs, payload_max).await? {
+    for (seq, edited) in edits(db, tx, &seqs, payload_max).await? {
         if let Ok(at) = seqs.binary_search(&seq) {
             messages[at].edits.push(edited);
         }
@@ -147,8 +147,8 @@ pub(super) const ALL: (Seq, Seq) = (0, Seq::MAX);
 
 /// Returns the range of seqs that holds these ids, estimated from their UUIDv7 timestamps plus or
 /// minus `slack`. Returns [`ALL`] if an id has no timestamp.
-pub(super) async fn stretch(
-    desk: &Desk<'_>,
+pub(super) async fn id_range(
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
     ids: &[Uuid],
     slack: TimeDelta,
@@ -157,10 +157,10 @@ pub(super) async fn stretch(
     let Some((first, last)) = times.and_then(|t| Some((*t.iter().min()?, *t.iter().max()?))) else {
         return Ok(ALL);
     };
-    let from = seq_at(desk, tx, first - slack).await?;
+    let from = seq_at(db, tx, first - slack).await?;
     let to = match last + slack >= Utc::now() {
-        true => last_seq(desk, tx).await?,
-        false => seq_at(desk, tx, last + slack).await?,
+        true => last_seq(db, tx).await?,
+        false => seq_at(db, tx, last + slack).await?,
     };
     Ok((from, to))
 }
@@ -177,12 +177,12 @@ pub(super) fn search_from(time: DateTime<Utc>) -> DateTime<Utc> {
 
 /// The first seq created at `time` or later, give or take some seconds.
 pub(super) async fn seq_at(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
     time: DateTime<Utc>,
 ) -> Result<Seq, StoreError> {
     let context = "search the message table by time";
-    let row = desk
+    let row = db
         .query(ADMIN_SEQ_AT)
         .bind(time)
         .fetch_one(tx)
@@ -199,12 +199,12 @@ fn created_about(id: &Uuid) -> Option<DateTime<Utc>> {
 }
 
 async fn find(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
     id: Uuid,
     (from, to): (Seq, Seq),
 ) -> Result<Option<PgRow>, StoreError> {
-    let query = desk.query(ADMIN_MESSAGE).bind(id).bind(from).bind(to);
+    let query = db.query(ADMIN_MESSAGE).bind(id).bind(from).bind(to);
     query.fetch_optional(tx).await.or_store("look up a message")
 }
 

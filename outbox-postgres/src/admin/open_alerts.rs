@@ -15,8 +15,8 @@ const SAVE: &str = "save the open alerts";
 #[outbox_macros::outline]
 impl OpenAlerts for PostgresStore {
     async fn read_alerts(&self) -> Result<Vec<OpenAlert>, StoreError> {
-        let desk = self.desk();
-        let rows = desk.fetch(desk.query(OPEN_ALERTS), READ).await?;
+        let db = self.admin_db();
+        let rows = db.fetch(db.query(OPEN_ALERTS), READ).await?;
         let rows: sqlx::Result<Vec<String>> = rows.iter().map(|row| row.try_get(0)).collect();
         let rows = rows.or_store(READ)?;
         Ok(rows
@@ -30,13 +30,13 @@ impl OpenAlerts for PostgresStore {
         fired: &[OpenAlert],
         resolved: &[OpenAlert],
     ) -> Result<(), StoreError> {
-        let desk = self.desk();
+        let db = self.admin_db();
         let ids = |alerts: &[OpenAlert]| Vec::from_iter(alerts.iter().map(OpenAlert::id));
-        let query = desk
+        let query = db
             .query(OPEN_ALERTS_SAVE)
             .bind(ids(resolved))
             .bind(ids(fired));
         let query = query.bind(Vec::from_iter(fired.iter().map(OpenAlert::encode)));
-        desk.fetch(query, SAVE).await.map(drop)
+        db.fetch(query, SAVE).await.map(drop)
     }
 }

@@ -13,11 +13,11 @@ use sqlx::query::Query;
 use sqlx::{PgConnection, Postgres, Row};
 
 use super::declare::renamed_to;
-use super::request::{self, known};
+use super::request::{self, require_destination};
 use crate::error::OrStoreError;
 use crate::handle::PostgresStore;
-use crate::schema::admin_db::Desk;
-use crate::schema::role::{OPERATOR, READER, Takes};
+use crate::schema::admin_db::AdminDb;
+use crate::schema::role::{NeedsRole, OPERATOR, READER};
 use crate::sql::{
     ADMIN_CANCEL, ADMIN_PAUSE, ADMIN_REMOVAL, ADMIN_REMOVE, ADMIN_RENAME, ADMIN_RESENDS,
     ADMIN_SERVED, ADMIN_TAKE_BACK, ADMIN_UNROUTED_FORGET, ADMIN_UNROUTED_RESEND,
@@ -29,22 +29,22 @@ const CONTEXT: &str = "update a destination";
 #[outbox_macros::outline]
 impl Operate for PostgresStore {
     async fn destinations(&self) -> Result<Vec<Served>, StoreError> {
-        let desk = self.desk();
-        let mut tx = desk.begin().await?;
-        served(&desk, &mut tx).await.takes(READER, desk.pool)
+        let db = self.admin_db();
+        let mut tx = db.begin().await?;
+        served(&db, &mut tx).await.needs_role(READER, db.pool)
     }
 
     async fn pause(&self, destination: &str, paused: bool) -> Result<(), StoreError> {
-        let desk = self.desk();
-        let pause = desk.query(ADMIN_PAUSE).bind(destination.to_owned());
-        decide(&desk, destination, pause.bind(paused)).await?;
+        let db = self.admin_db();
+        let pause = db.query(ADMIN_PAUSE).bind(destination.to_owned());
+        decide(&db, destination, pause.bind(paused)).await?;
         Ok(())
     }
 
     async fn removal(&self, destination: &str) -> Result<Removal, StoreError> {
-        let desk = self.desk();
-        let removal = desk.query(ADMIN_REMOVAL).bind(destination.to_owned());
-        let row = decide(&desk, destination, removal).await?;
+        let db = self.admin_db();
+        let removal = db.query(ADMIN_REMOVAL).bind(destination.to_owned());
+        let row = decide(&db, destination, removal).await?;
         let count = |at| row.try_get::<i64, _>(at).map(i64::unsigned_abs);
         Ok(Removal {
             pending: count(0).or_store(CONTEXT)?,
@@ -54,26 +54,26 @@ impl Operate for PostgresStore {
     }
 
     async fn remove(&self, destination: &str) -> Result<(), StoreError> {
-        let desk = self.desk();
-        let remove = desk.query(ADMIN_REMOVE).bind(destination.to_owned());
-        not_led(&decide(&desk, destination, remove).await?, destination)
+        let db = self.admin_db();
+        let remove = db.query(ADMIN_REMOVE).bind(destination.to_owned());
+        not_led(&decide(&db, destination, remove).await?, destination)
     }
 
     async fn rename(&self, old: &str, new: &str) -> Result<(), StoreError> {
-        let desk = self.desk();
-        let mut tx = desk.begin().await?;
-        let existing = request::names(&desk, &mut tx).await?;
-        let renamed_to = renamed_to(&desk, &mut tx, new).await?;
+        let db = self.admin_db();
+        let mut tx = db.begin().await?;
+        let existing = request::names(&db, &mut tx).await?;
+        let renamed_to = renamed_to(&db, &mut tx, new).await?;
         check_rename(old, new, &existing, renamed_to.as_deref())?;
         drop(tx);
-        let rename = desk.query(ADMIN_RENAME).bind(old.to_owned());
+        let rename = db.query(ADMIN_RENAME).bind(old.to_owned());
         let rename = rename.bind(new.to_owned());
-        not_led(&decide(&desk, old, rename).await?, old)
+        not_led(&decide(&db, old, rename).await?, old)
     }
 
     async fn count(&self, destination: &str, selection: &Selection) -> Result<u64, StoreError> {
-        let count = request::count(&self.desk(), destination, selection).await;
-        count.takes(READER, self.pool())
+        let count = request::count(&self.admin_db(), destination, selection).await;
+        count.needs_role(READER, self.pool())
     }
 
     async fn resend(
@@ -83,8 +83,8 @@ impl Operate for PostgresStore {
         rate: Option<u32>,
     ) -> Result<u64, StoreError> {
         let action = RequestAction::Resend;
-        let asked = request::request(&self.desk(), destination, action, selection, rate).await;
-        asked.takes(OPERATOR, self.pool())
+        let asked = request::request(&self.admin_db(), destination, action, selection, rate).await;
+        asked.needs_role(OPERATOR, self.pool())
     }
 
     async fn retry(
@@ -93,29 +93,29 @@ impl Operate for PostgresStore {
         seqs: &[Seq],
         rate: Option<u32>,
     ) -> Result<(), StoreError> {
-        let asked = request::retry(&self.desk(), destination, seqs, rate).await;
-        asked.takes(OPERATOR, self.pool())
+        let asked = request::retry(&self.admin_db(), destination, seqs, rate).await;
+        asked.needs_role(OPERATOR, self.pool())
     }
 
     async fn resends(&self, destination: &str) -> Result<u64, StoreError> {
-        let desk = self.desk();
-        let mut tx = desk.begin().await?;
-        known(&desk, &mut tx, destination).await?;
-        let resends = desk.query(ADMIN_RESENDS).bind(destination);
+        let db = self.admin_db();
+        let mut tx = db.begin().await?;
+        require_destination(&db, &mut tx, destination).await?;
+        let resends = db.query(ADMIN_RESENDS).bind(destination);
         let row = resends.fetch_one(&mut *tx).await.or_store(CONTEXT);
-        count(&row.takes(READER, desk.pool)?)
+        count(&row.needs_role(READER, db.pool)?)
     }
 
     async fn cancel_resends(&self, destination: &str) -> Result<u64, StoreError> {
-        let desk = self.desk();
-        let cancel = desk.query(ADMIN_CANCEL).bind(destination.to_owned());
-        count(&decide(&desk, destination, cancel).await?)
+        let db = self.admin_db();
+        let cancel = db.query(ADMIN_CANCEL).bind(destination.to_owned());
+        count(&decide(&db, destination, cancel).await?)
     }
 
     async fn take_back(&self, destination: &str, seqs: &[Seq]) -> Result<u64, StoreError> {
-        let desk = self.desk();
-        let back = desk.query(ADMIN_TAKE_BACK).bind(destination.to_owned());
-        count(&decide(&desk, destination, back.bind(seqs.to_vec())).await?)
+        let db = self.admin_db();
+        let back = db.query(ADMIN_TAKE_BACK).bind(destination.to_owned());
+        count(&decide(&db, destination, back.bind(seqs.to_vec())).await?)
     }
 
     async fn resend_unrouted(
@@ -123,25 +123,25 @@ impl Operate for PostgresStore {
         topic: &str,
         destinations: &[String],
     ) -> Result<u64, StoreError> {
-        let desk = self.desk();
-        let mut tx = desk.begin().await?;
+        let db = self.admin_db();
+        let mut tx = db.begin().await?;
         for destination in destinations {
-            known(&desk, &mut tx, destination).await?;
+            require_destination(&db, &mut tx, destination).await?;
         }
         // The SQL function writes a request for each entry, also for a repeated one.
         let destinations = Vec::from_iter(BTreeSet::from_iter(destinations.iter().cloned()));
-        let resend = desk.query(ADMIN_UNROUTED_RESEND).bind(topic);
+        let resend = db.query(ADMIN_UNROUTED_RESEND).bind(topic);
         let row = resend.bind(destinations).fetch_one(&mut *tx).await;
-        let count = count(&denied(&desk, row)?)?;
+        let count = count(&denied(&db, row)?)?;
         tx.commit().await.or_store(CONTEXT)?;
         Ok(count)
     }
 
     async fn forget_unrouted(&self, topic: &str) -> Result<u64, StoreError> {
-        let desk = self.desk();
-        let mut tx = desk.begin().await?;
-        let forget = desk.query(ADMIN_UNROUTED_FORGET).bind(topic);
-        let row = denied(&desk, forget.fetch_one(&mut *tx).await)?;
+        let db = self.admin_db();
+        let mut tx = db.begin().await?;
+        let forget = db.query(ADMIN_UNROUTED_FORGET).bind(topic);
+        let row = denied(&db, forget.fetch_one(&mut *tx).await)?;
         tx.commit().await.or_store(CONTEXT)?;
         count(&row)
     }
@@ -149,20 +149,20 @@ impl Operate for PostgresStore {
 
 /// Runs one statement about a destination that exists.
 async fn decide(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     destination: &str,
     statement: Query<'static, Postgres, PgArguments>,
 ) -> Result<PgRow, StoreError> {
-    let mut tx = desk.begin().await?;
-    known(desk, &mut tx, destination).await?;
-    let row = denied(desk, statement.fetch_one(&mut *tx).await)?;
+    let mut tx = db.begin().await?;
+    require_destination(db, &mut tx, destination).await?;
+    let row = denied(db, statement.fetch_one(&mut *tx).await)?;
     tx.commit().await.or_store(CONTEXT)?;
     Ok(row)
 }
 
 /// Converts the result of an operator's function. A privilege error names the operator's role.
-fn denied(desk: &Desk<'_>, answer: sqlx::Result<PgRow>) -> Result<PgRow, StoreError> {
-    answer.or_store(CONTEXT).takes(OPERATOR, desk.pool)
+fn denied(db: &AdminDb<'_>, result: sqlx::Result<PgRow>) -> Result<PgRow, StoreError> {
+    result.or_store(CONTEXT).needs_role(OPERATOR, db.pool)
 }
 
 /// Fails if a live relay leads the destination. The function has changed nothing then.
@@ -177,10 +177,10 @@ fn count(row: &PgRow) -> Result<u64, StoreError> {
 
 /// Returns each destination with the relay that leads it.
 pub(crate) async fn served(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
 ) -> Result<Vec<Served>, StoreError> {
-    let rows = desk.query(ADMIN_SERVED).fetch_all(tx).await;
+    let rows = db.query(ADMIN_SERVED).fetch_all(tx).await;
     let rows = rows.or_store(CONTEXT)?;
     let each = rows.iter().map(|row| {
         let led_by: Option<String> = row.try_get(3)?;

@@ -7,7 +7,7 @@ use sqlx::{AssertSqlSafe, Row};
 
 use crate::connect::lock_wait::{LockWait, is_lock_timeout};
 use crate::error::OrStoreError;
-use crate::schema::admin_db::Desk;
+use crate::schema::admin_db::AdminDb;
 use crate::sql::PROTECT;
 
 const CONTEXT: &str = "change the protection of unsent messages";
@@ -16,13 +16,13 @@ const CONTEXT: &str = "change the protection of unsent messages";
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Returns whether it changed anything.
-pub(crate) async fn set(desk: &Desk<'_>, wanted: bool) -> Result<bool, StoreError> {
+pub(crate) async fn set(db: &AdminDb<'_>, wanted: bool) -> Result<bool, StoreError> {
     let mut wait = LockWait::new(LOCK_WAIT_MAX);
     loop {
-        let mut tx = desk.begin().await?;
+        let mut tx = db.begin().await?;
         let timeout = sqlx::raw_sql(AssertSqlSafe(wait.statement()));
         timeout.execute(&mut *tx).await.or_store(CONTEXT)?;
-        match desk.query(PROTECT).bind(wanted).fetch_one(&mut *tx).await {
+        match db.query(PROTECT).bind(wanted).fetch_one(&mut *tx).await {
             Err(error) if is_lock_timeout(&error) => tx.rollback().await.or_store(CONTEXT)?,
             row => {
                 let changed = row.and_then(|row| row.try_get(0)).or_store(CONTEXT)?;

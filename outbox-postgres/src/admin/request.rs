@@ -9,7 +9,7 @@ use sqlx::{PgConnection, Row};
 use super::declare::last_seq;
 use super::messages;
 use crate::error::OrStoreError;
-use crate::schema::admin_db::Desk;
+use crate::schema::admin_db::AdminDb;
 use crate::schema::erased::erased_among;
 use crate::sql::{
     ADMIN_DESTINATIONS, ADMIN_REQUEST_ASKED, ADMIN_REQUEST_COVERED, ADMIN_REQUEST_DEAD,
@@ -21,51 +21,51 @@ const CONTEXT: &str = "queue an operator request";
 
 /// How many messages are selected.
 pub(super) async fn count(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     destination: &str,
     selection: &Selection,
 ) -> Result<u64, StoreError> {
-    let mut tx = desk.begin().await?;
-    known(desk, &mut tx, destination).await?;
-    let seqs = select(desk, &mut tx, destination, selection).await?;
+    let mut tx = db.begin().await?;
+    require_destination(db, &mut tx, destination).await?;
+    let seqs = select(db, &mut tx, destination, selection).await?;
     Ok(seqs.len() as u64)
 }
 
 /// Queues a request for the leader of `destination`. Returns the number of selected messages.
 pub(crate) async fn request(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     destination: &str,
     action: RequestAction,
     selection: &Selection,
     rate: Option<u32>,
 ) -> Result<u64, StoreError> {
-    let mut tx = desk.begin().await?;
-    known(desk, &mut tx, destination).await?;
-    let seqs = select(desk, &mut tx, destination, selection).await?;
-    leave(desk, &mut tx, destination, action, &seqs, rate).await?;
+    let mut tx = db.begin().await?;
+    require_destination(db, &mut tx, destination).await?;
+    let seqs = select(db, &mut tx, destination, selection).await?;
+    submit(db, &mut tx, destination, action, &seqs, rate).await?;
     tx.commit().await.or_store(CONTEXT)?;
     Ok(seqs.len() as u64)
 }
 
 /// Inserts the request rows. Skips messages whose resend is already queued, because a repeated or
 /// concurrent command would otherwise send them twice.
-async fn leave(
-    desk: &Desk<'_>,
+async fn submit(
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
     destination: &str,
     action: RequestAction,
     seqs: &[Seq],
     rate: Option<u32>,
 ) -> Result<(), StoreError> {
-    let asked = match action {
+    let queued = match action {
         RequestAction::Resend if !seqs.is_empty() => {
-            asked(desk, tx, destination, rate.is_some()).await?
+            queued_resends(db, tx, destination, rate.is_some()).await?
         }
         _ => HashSet::new(),
     };
-    let plan = RequestPlan::new(action, seqs, rate, &asked);
+    let plan = RequestPlan::new(action, seqs, rate, &queued);
     for part in &plan.parts {
-        desk.query(ADMIN_REQUEST_INSERT)
+        db.query(ADMIN_REQUEST_INSERT)
             .bind(destination)
             .bind(action.as_str())
             .bind(part)
@@ -79,28 +79,28 @@ async fn leave(
 
 /// Queues a [retry](outbox_core::Operate::retry).
 pub(super) async fn retry(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     destination: &str,
     seqs: &[Seq],
     rate: Option<u32>,
 ) -> Result<(), StoreError> {
-    let mut tx = desk.begin().await?;
-    known(desk, &mut tx, destination).await?;
-    leave_retry(desk, &mut tx, destination, seqs, rate).await?;
+    let mut tx = db.begin().await?;
+    require_destination(db, &mut tx, destination).await?;
+    submit_retry(db, &mut tx, destination, seqs, rate).await?;
     tx.commit().await.or_store(CONTEXT)
 }
 
-pub(super) async fn leave_retry(
-    desk: &Desk<'_>,
+pub(super) async fn submit_retry(
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
     destination: &str,
     seqs: &[Seq],
     rate: Option<u32>,
 ) -> Result<(), StoreError> {
-    let asked = asked(desk, tx, destination, rate.is_some()).await?;
-    let plan = RequestPlan::retry(seqs, rate, &asked);
+    let queued = queued_resends(db, tx, destination, rate.is_some()).await?;
+    let plan = RequestPlan::retry(seqs, rate, &queued);
     for part in &plan.parts {
-        let insert = desk.query(ADMIN_REQUEST_RETRY).bind(destination);
+        let insert = db.query(ADMIN_REQUEST_RETRY).bind(destination);
         let insert = insert.bind(part).bind(plan.rate);
         insert.execute(&mut *tx).await.or_store(CONTEXT)?;
     }
@@ -109,81 +109,78 @@ pub(super) async fn leave_retry(
 
 /// Returns the seqs whose resend is queued. Rate-limited resends count only if the new request is
 /// rate-limited too. Blocks other requests until `tx` ends.
-async fn asked(
-    desk: &Desk<'_>,
+async fn queued_resends(
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
     destination: &str,
     slowly: bool,
 ) -> Result<HashSet<Seq>, StoreError> {
-    let turn = desk.query(ADMIN_REQUEST_TURN).bind(destination);
+    let turn = db.query(ADMIN_REQUEST_TURN).bind(destination);
     turn.execute(&mut *tx).await.or_store(CONTEXT)?;
-    let asked = desk
-        .query(ADMIN_REQUEST_ASKED)
-        .bind(destination)
-        .bind(slowly);
-    let asked = seqs(asked.fetch_all(tx).await)?;
-    Ok(asked.into_iter().collect())
+    let queued = db.query(ADMIN_REQUEST_ASKED).bind(destination).bind(slowly);
+    let queued = seqs(queued.fetch_all(tx).await)?;
+    Ok(queued.into_iter().collect())
 }
 
 /// Fails if the destination does not exist. The error lists those that do.
-pub(super) async fn known(
-    desk: &Desk<'_>,
+pub(super) async fn require_destination(
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
     wanted: &str,
 ) -> Result<(), StoreError> {
-    check_exists(wanted, &names(desk, tx).await?)
+    check_exists(wanted, &names(db, tx).await?)
 }
 
 /// Returns the names of all destinations, sorted.
 pub(super) async fn names(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
 ) -> Result<Vec<String>, StoreError> {
-    let rows = desk.query(ADMIN_DESTINATIONS).fetch_all(tx).await;
+    let rows = db.query(ADMIN_DESTINATIONS).fetch_all(tx).await;
     rows.and_then(|rows| rows.iter().map(|row| row.try_get(0)).collect())
         .or_store(CONTEXT)
 }
 
 /// The seqs of what is selected, in order, each once. Erased messages are left out.
 async fn select(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
     destination: &str,
     selection: &Selection,
 ) -> Result<Vec<Seq>, StoreError> {
-    let mut seqs = selected(find(desk, tx, destination, selection).await?);
-    let erased = erased_among(tx, desk.schema, &seqs).await?;
+    let mut seqs = selected(find(db, tx, destination, selection).await?);
+    let erased = erased_among(tx, db.schema, &seqs).await?;
     seqs.retain(|seq| !erased.contains(seq));
     Ok(seqs)
 }
 
 async fn find(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
     destination: &str,
     selection: &Selection,
 ) -> Result<Vec<Seq>, StoreError> {
     let query = match selection {
         Selection::Ids(ids) => {
-            let seqs = named(desk, tx, ids).await?;
-            let covered = desk.query(ADMIN_REQUEST_COVERED).bind(destination);
+            let seqs = named(db, tx, ids).await?;
+            let covered = db.query(ADMIN_REQUEST_COVERED).bind(destination);
             covered.bind(seqs)
         }
         Selection::Open(ids) => {
-            let seqs = named(desk, tx, ids).await?;
-            let open = desk.query(ADMIN_REQUEST_OPEN).bind(destination);
+            let seqs = named(db, tx, ids).await?;
+            let open = db.query(ADMIN_REQUEST_OPEN).bind(destination);
             open.bind(seqs)
         }
-        Selection::Seqs(seqs) => desk.query(ADMIN_REQUEST_SEQS).bind(seqs.clone()),
+        Selection::Seqs(seqs) => db.query(ADMIN_REQUEST_SEQS).bind(seqs.clone()),
         Selection::Still(seqs) => {
-            let still = desk.query(ADMIN_REQUEST_STILL).bind(destination);
+            let still = db.query(ADMIN_REQUEST_STILL).bind(destination);
             still.bind(seqs.clone())
         }
         Selection::Dead {
             since,
             until,
             expired,
-        } => desk
+        } => db
             .query(ADMIN_REQUEST_DEAD)
             .bind(destination)
             .bind(since.map(messages::clamped))
@@ -195,11 +192,11 @@ async fn find(
             topic,
             key,
         } => {
-            let from = messages::seq_at(desk, tx, messages::search_from(*since)).await?;
+            let from = messages::seq_at(db, tx, messages::search_from(*since)).await?;
             // Search to the end: if the clock was ahead for a while, creation times are not
             // monotonic.
-            let to = last_seq(desk, tx).await?;
-            let query = desk.query(ADMIN_REQUEST_WINDOW).bind(destination);
+            let to = last_seq(db, tx).await?;
+            let query = db.query(ADMIN_REQUEST_WINDOW).bind(destination);
             let query = query
                 .bind(messages::clamped(*since))
                 .bind(messages::clamped(*until));
@@ -214,26 +211,26 @@ async fn find(
 
 /// The messages with these ids.
 async fn named(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
     ids: &[uuid::Uuid],
 ) -> Result<Vec<Seq>, StoreError> {
-    let likely = messages::stretch(desk, tx, ids, messages::ID_TIME_SLACK).await?;
-    let found = by_ids(desk, tx, ids, likely).await?;
+    let likely = messages::id_range(db, tx, ids, messages::ID_TIME_SLACK).await?;
+    let found = by_ids(db, tx, ids, likely).await?;
     if found.len() == ids.len() || likely == messages::ALL {
         return Ok(found);
     }
     // An id's timestamp may differ from its enqueue time, so search all seqs.
-    by_ids(desk, tx, ids, messages::ALL).await
+    by_ids(db, tx, ids, messages::ALL).await
 }
 
 async fn by_ids(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
     ids: &[uuid::Uuid],
     (from, to): (Seq, Seq),
 ) -> Result<Vec<Seq>, StoreError> {
-    let query = desk
+    let query = db
         .query(ADMIN_REQUEST_IDS)
         .bind(ids.to_vec())
         .bind(from)

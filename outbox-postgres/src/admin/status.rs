@@ -16,20 +16,20 @@ use super::declare::last_seq;
 use crate::connect::pool::Loan;
 use crate::connect::server_settings::BEGIN;
 use crate::error::{OrStoreError, SNAPSHOTS_MAX, rewritten};
-use crate::schema::admin_db::Desk;
+use crate::schema::admin_db::AdminDb;
 use crate::schema::version;
 use crate::sql::{ADMIN_RELAYS, ADMIN_STATUS, ADMIN_UNROUTED, CENSUS_REWRITTEN};
 
 const CONTEXT: &str = "read the status";
 
 /// Returns the status and the tallies, from one snapshot.
-pub(crate) async fn reading(desk: &Desk<'_>, depth: Depth) -> Result<Reading, StoreError> {
+pub(crate) async fn reading(db: &AdminDb<'_>, depth: Depth) -> Result<Reading, StoreError> {
     for _ in 0..SNAPSHOTS_MAX {
-        let mut tx = begin_snapshot(desk).await?;
-        version::check(desk, &mut tx).await?;
-        let tallies = census::tallies(desk, &mut tx, depth).await?;
-        let reading = complete(desk, &mut tx, tallies).await?;
-        if end_snapshot(desk, tx).await? {
+        let mut tx = begin_snapshot(db).await?;
+        version::check(db, &mut tx).await?;
+        let tallies = census::tallies(db, &mut tx, depth).await?;
+        let reading = complete(db, &mut tx, tallies).await?;
+        if end_snapshot(db, tx).await? {
             return Ok(reading);
         }
     }
@@ -37,20 +37,23 @@ pub(crate) async fn reading(desk: &Desk<'_>, depth: Depth) -> Result<Reading, St
 }
 
 /// Returns a bounded reading, as part of the caller's transaction.
-pub(crate) async fn bounded(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<Reading, StoreError> {
-    let tallies = census::tallies(desk, tx, Depth::All(Counting::Bounded)).await?;
+pub(crate) async fn bounded(
+    db: &AdminDb<'_>,
+    tx: &mut PgConnection,
+) -> Result<Reading, StoreError> {
+    let tallies = census::tallies(db, tx, Depth::All(Counting::Bounded)).await?;
     // The caller's later statements are not probes.
     let sort = tx.execute("set local enable_sort to default").await;
     sort.or_store(CONTEXT)?;
-    complete(desk, tx, tallies).await
+    complete(db, tx, tallies).await
 }
 
 /// Returns the tallies alone, for a relay.
-pub(crate) async fn tallies(desk: &Desk<'_>, depth: Depth) -> Result<Vec<Tally>, StoreError> {
+pub(crate) async fn tallies(db: &AdminDb<'_>, depth: Depth) -> Result<Vec<Tally>, StoreError> {
     for _ in 0..SNAPSHOTS_MAX {
-        let mut tx = begin_snapshot(desk).await?;
-        let tallies = census::tallies(desk, &mut tx, depth).await?;
-        if end_snapshot(desk, tx).await? {
+        let mut tx = begin_snapshot(db).await?;
+        let tallies = census::tallies(db, &mut tx, depth).await?;
+        if end_snapshot(db, tx).await? {
             return Ok(tallies);
         }
     }
@@ -58,40 +61,40 @@ pub(crate) async fn tallies(desk: &Desk<'_>, depth: Depth) -> Result<Vec<Tally>,
 }
 
 /// Begins a transaction in which a message is counted once, although a relay moves it.
-async fn begin_snapshot(desk: &Desk<'_>) -> Result<Loan, StoreError> {
+async fn begin_snapshot(db: &AdminDb<'_>) -> Result<Loan, StoreError> {
     let begin = BEGIN.replace("read committed", "repeatable read");
-    desk.pool.begin_with(&begin).await
+    db.pool.begin_with(&begin).await
 }
 
 /// Ends that transaction, and returns whether its results are valid. A rewrite or a truncation,
 /// such as a rotation of the progress tables, hides a table from a snapshot that has not locked it
 /// yet.
-async fn end_snapshot(desk: &Desk<'_>, mut tx: Loan) -> Result<bool, StoreError> {
-    let row = desk.query(CENSUS_REWRITTEN).fetch_one(&mut *tx).await;
+async fn end_snapshot(db: &AdminDb<'_>, mut tx: Loan) -> Result<bool, StoreError> {
+    let row = db.query(CENSUS_REWRITTEN).fetch_one(&mut *tx).await;
     let is_rewritten: bool = row.and_then(|row| row.try_get(0)).or_store(CONTEXT)?;
     tx.commit().await.or_store(CONTEXT)?;
     Ok(!is_rewritten)
 }
 
 async fn complete(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
     tallies: Vec<Tally>,
 ) -> Result<Reading, StoreError> {
-    let last_seq = last_seq(desk, &mut *tx).await?;
-    let relays = relays(desk, &mut *tx).await?;
+    let last_seq = last_seq(db, &mut *tx).await?;
+    let relays = relays(db, &mut *tx).await?;
     let mut counted: BTreeMap<_, _> = (tallies.into_iter())
         .map(|tally| (tally.destination.clone(), tally))
         .collect();
     let (mut destinations, mut tallies) = (Vec::new(), Vec::new());
-    let rows = desk.query(ADMIN_STATUS).fetch_all(&mut *tx).await;
+    let rows = db.query(ADMIN_STATUS).fetch_all(&mut *tx).await;
     for row in rows.or_store(CONTEXT)? {
         let name: String = row.try_get(0).or_store(CONTEXT)?;
         let mut tally = counted.remove(&name).unwrap_or_else(|| Tally::new(name));
         destinations.push(destination(&row, &mut tally, &relays).or_store(CONTEXT)?);
         tallies.push(tally);
     }
-    let rows = desk.query(ADMIN_UNROUTED).fetch_all(tx).await;
+    let rows = db.query(ADMIN_UNROUTED).fetch_all(tx).await;
     let unrouted = rows
         .or_store(CONTEXT)?
         .iter()
@@ -109,9 +112,9 @@ async fn complete(
 }
 
 /// Returns the alerts that live relays report.
-pub(crate) async fn alerts(desk: &Desk<'_>) -> Result<Vec<FiringAlert>, StoreError> {
-    let mut tx = desk.begin().await?;
-    let rows = desk.query(ADMIN_RELAYS).fetch_all(&mut *tx).await;
+pub(crate) async fn alerts(db: &AdminDb<'_>) -> Result<Vec<FiringAlert>, StoreError> {
+    let mut tx = db.begin().await?;
+    let rows = db.query(ADMIN_RELAYS).fetch_all(&mut *tx).await;
     let mut alerts = Vec::new();
     for row in rows.or_store(CONTEXT)? {
         let stored = serde_json::from_value(row.try_get(2).or_store(CONTEXT)?);
@@ -124,10 +127,10 @@ pub(crate) async fn alerts(desk: &Desk<'_>) -> Result<Vec<FiringAlert>, StoreErr
 
 /// Returns every relay with its report. An unreadable report counts as missing.
 async fn relays(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
 ) -> Result<Vec<(RelayStatus, RelayReport)>, StoreError> {
-    let rows = desk.query(ADMIN_RELAYS).fetch_all(tx).await;
+    let rows = db.query(ADMIN_RELAYS).fetch_all(tx).await;
     let read = |row: &PgRow| {
         let report: serde_json::Value = row.try_get(2)?;
         let report = serde_json::from_value(report).unwrap_or_default();

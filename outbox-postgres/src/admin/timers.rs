@@ -13,8 +13,8 @@ use crate::enqueue::payload_limit::payload_max;
 use crate::enqueue::timers::bind;
 use crate::error::OrStoreError;
 use crate::handle::PostgresStore;
-use crate::schema::admin_db::Desk;
-use crate::schema::role::{OPERATOR, READER, Takes};
+use crate::schema::admin_db::AdminDb;
+use crate::schema::role::{NeedsRole, OPERATOR, READER};
 use crate::sql::{
     ADMIN_TIMER, ADMIN_TIMER_CANCEL, ADMIN_TIMER_SET, ADMIN_TIMERS_EARLIEST, ADMIN_TIMERS_NAMED,
     ADMIN_TIMERS_SUMMARY,
@@ -29,29 +29,29 @@ const COUNT_MAX: u64 = 10_000;
 #[outbox_macros::outline]
 impl TimerAdmin for PostgresStore {
     async fn summary(&self) -> Result<TimerSummary, StoreError> {
-        let desk = self.desk();
-        let read = async { summary(&desk, &mut *desk.begin().await?).await };
-        read.await.takes(READER, self.pool())
+        let db = self.admin_db();
+        let read = async { summary(&db, &mut *db.begin().await?).await };
+        read.await.needs_role(READER, self.pool())
     }
 
     async fn list(&self, query: &TimerQuery, limit: u32) -> Result<Vec<StoredTimer>, StoreError> {
-        let (desk, limit) = (self.desk(), i64::from(limit));
+        let (db, limit) = (self.admin_db(), i64::from(limit));
         let query = match query {
             TimerQuery::Named { prefix, after } => {
                 if prefix.contains('\0') || after.contains('\0') {
                     return Err(InvalidMessage::Nul { field: "name" }.into());
                 }
-                desk.query(ADMIN_TIMERS_NAMED)
+                db.query(ADMIN_TIMERS_NAMED)
                     .bind(limit)
                     .bind(prefix)
                     .bind(after)
             }
-            _ => desk.query(ADMIN_TIMERS_EARLIEST).bind(limit),
+            _ => db.query(ADMIN_TIMERS_EARLIEST).bind(limit),
         };
-        let rows = desk
+        let rows = db
             .fetch(query, READING)
             .await
-            .takes(READER, self.pool())?;
+            .needs_role(READER, self.pool())?;
         rows.iter()
             .map(stored)
             .collect::<sqlx::Result<_>>()
@@ -60,36 +60,34 @@ impl TimerAdmin for PostgresStore {
 
     async fn get(&self, name: &str) -> Result<Option<(StoredTimer, Message)>, StoreError> {
         check_timer_name(name)?;
-        let desk = self.desk();
-        let rows = desk
-            .fetch(desk.query(ADMIN_TIMER).bind(name), READING)
-            .await;
-        let rows = rows.takes(READER, self.pool())?;
+        let db = self.admin_db();
+        let rows = db.fetch(db.query(ADMIN_TIMER).bind(name), READING).await;
+        let rows = rows.needs_role(READER, self.pool())?;
         rows.first().map(with_message).transpose().or_store(READING)
     }
 
     async fn set(&self, timer: &Timer) -> Result<(), StoreError> {
         timer.validate()?;
-        let desk = self.desk();
+        let db = self.admin_db();
         let set = async {
-            let mut tx = desk.begin().await?;
-            let limit = payload_max(&mut tx, desk.schema, timer.message.payload.len()).await?;
+            let mut tx = db.begin().await?;
+            let limit = payload_max(&mut tx, db.schema, timer.message.payload.len()).await?;
             timer.message.validate_within(limit)?;
-            let query = bind(desk.query(ADMIN_TIMER_SET), timer);
+            let query = bind(db.query(ADMIN_TIMER_SET), timer);
             let done = query.execute(&mut *tx).await.or_store("set the timer");
             tx.finish(done.map(drop)).await
         };
-        set.await.takes(OPERATOR, self.pool())
+        set.await.needs_role(OPERATOR, self.pool())
     }
 
     async fn cancel(&self, name: &str) -> Result<bool, StoreError> {
         const DOING: &str = "cancel the timer";
         check_timer_name(name)?;
-        let desk = self.desk();
-        let rows = desk
-            .fetch(desk.query(ADMIN_TIMER_CANCEL).bind(name), DOING)
+        let db = self.admin_db();
+        let rows = db
+            .fetch(db.query(ADMIN_TIMER_CANCEL).bind(name), DOING)
             .await;
-        rows.takes(OPERATOR, self.pool())?[0]
+        rows.needs_role(OPERATOR, self.pool())?[0]
             .try_get(0)
             .or_store(DOING)
     }
@@ -97,14 +95,14 @@ impl TimerAdmin for PostgresStore {
 
 /// Counts the timers.
 pub(crate) async fn summary(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
 ) -> Result<TimerSummary, StoreError> {
     // Until a table that has just grown is analyzed, the planner would rather read all of it.
     let sql = format!(
         "savepoint summary; set local enable_seqscan = off; set local enable_sort = off; {}; \
          rollback to summary; release summary",
-        desk.statements.get(ADMIN_TIMERS_SUMMARY).as_str()
+        db.statements.get(ADMIN_TIMERS_SUMMARY).as_str()
     );
     let rows = tx.fetch_all(AssertSqlSafe(sql)).await;
     let row = rows.and_then(|mut rows| rows.pop().ok_or(sqlx::Error::RowNotFound));

@@ -27,14 +27,14 @@ const DOING: &str = "listen for wake-up notifications";
 
 /// The listener of a store.
 #[derive(Debug, Default)]
-pub(crate) struct Bell {
+pub(crate) struct Listener {
     listening: Option<Listening>,
     /// Connections that the server closed while the store was idle, since the last notification.
     idle_drops: u32,
     warned_of_pooler: bool,
 }
 
-impl Bell {
+impl Listener {
     /// Returns after a notification for `schema`, and whenever one may have been missed.
     pub(crate) async fn wait(&mut self, pool: &Pool, schema: &str) -> Result<(), StoreError> {
         if let Some(listening) = &mut self.listening {
@@ -99,7 +99,7 @@ struct Listening {
 
 /// Returns the statement that notifies the relays of `schema`. It has no parameters, so that it is
 /// one message and needs no transaction behind a pooler.
-pub(crate) fn ring(statements: &Statements, schema: &str) -> String {
+pub(crate) fn notify_sql(statements: &Statements, schema: &str) -> String {
     let ring = statements.get(RING);
     ring.as_str().replace("$1", &quote_literal(schema))
 }

@@ -6,7 +6,7 @@
 use outbox_core::StoreError;
 use sqlx::{PgConnection, Row};
 
-use crate::error::{OrStoreError, damaged};
+use crate::error::{OrStoreError, corrupt};
 
 const CONTEXT: &str = "check the server's WAL functions";
 
@@ -49,7 +49,7 @@ impl Wal {
     pub(crate) async fn probe(connection: &mut PgConnection) -> Result<Self, StoreError> {
         let rows = sqlx::raw_sql(PROBE).fetch_all(connection).await;
         let rows = rows.or_store(CONTEXT)?;
-        let row = rows.first().ok_or_else(|| damaged(CONTEXT, "no row"))?;
+        let row = rows.first().ok_or_else(|| corrupt(CONTEXT, "no row"))?;
         let timeline: Option<i32> = row.try_get(0).or_store(CONTEXT)?;
         Ok(Self {
             has_positions: timeline.is_some(),

@@ -148,7 +148,7 @@ impl Outbox {
     /// # Errors
     /// Any database error, such as [`StoreError::Outage`]. It aborts an open transaction.
     pub async fn ring(&self, connection: &mut PgConnection) -> Result<(), StoreError> {
-        let ring = AssertSqlSafe(wake_up::ring(&self.statements, &self.schema));
+        let ring = AssertSqlSafe(wake_up::notify_sql(&self.statements, &self.schema));
         connection.execute(ring).await.or_store("ring")?;
         Ok(())
     }

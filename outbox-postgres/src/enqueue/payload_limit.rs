@@ -9,7 +9,7 @@ use sqlx::{AssertSqlSafe, PgConnection};
 use super::Outbox;
 use crate::error::{OrStoreError, store_error};
 use crate::handle::PostgresStore;
-use crate::schema::role::{OPERATOR, READER, Takes};
+use crate::schema::role::{NeedsRole, OPERATOR, READER};
 
 const READ: &str = "read the payload limit";
 const SET: &str = "set the payload limit";
@@ -55,21 +55,23 @@ async fn limit(tx: &mut PgConnection, schema: &str) -> Result<usize, StoreError>
 }
 
 pub(crate) async fn read(store: &PostgresStore) -> Result<usize, StoreError> {
-    let mut tx = store.desk().begin().await?;
+    let mut tx = store.admin_db().begin().await?;
     let bytes = limit(&mut tx, store.schema())
         .await
-        .takes(READER, store.pool())?;
+        .needs_role(READER, store.pool())?;
     tx.commit().await.or_store(READ)?;
     Ok(bytes)
 }
 
 pub(crate) async fn set(store: &PostgresStore, bytes: usize) -> Result<(), StoreError> {
     check_payload_limit(bytes)?;
-    let mut tx = store.desk().begin().await?;
+    let mut tx = store.admin_db().begin().await?;
     let call = in_schema("select {schema}.set_payload_limit($1)", store.schema());
     let call = sqlx::query(AssertSqlSafe(call)).persistent(false);
     let called = call.bind(bytes as i32).execute(&mut *tx).await;
-    called.map_err(rejected).takes(OPERATOR, store.pool())?;
+    called
+        .map_err(rejected)
+        .needs_role(OPERATOR, store.pool())?;
     tx.commit().await.or_store(SET)
 }
 

@@ -17,9 +17,9 @@ use uuid::Uuid;
 
 use crate::connect::charset::storable;
 use crate::connect::server_settings::BEGIN;
-use crate::error::{OrStoreError, damaged, store_error};
+use crate::error::{OrStoreError, corrupt, store_error};
 use crate::handle::PostgresStore;
-use crate::schema::role::{RELAY, Takes};
+use crate::schema::role::{NeedsRole, RELAY};
 use crate::sql::{PREPARE, PREPARED_CLAIM, PREPARED_DECIDE, PREPARED_PUT_OFF, PREPARED_UNDECIDED};
 
 /// How long a call waits for a lock. Other clients need its connection, and a transaction may hold
@@ -88,7 +88,7 @@ impl PreparedStore for PostgresStore {
 
     async fn put_off(&self, id: Uuid, put_off: &PutOff) -> Result<(), StoreError> {
         const CONTEXT: &str = "record a check URL's response";
-        let mut tx = self.desk().begin_anywhere().await?;
+        let mut tx = self.admin_db().begin_unchecked().await?;
         let answer = storable(&mut tx, error_text(&put_off.answer)).await;
         let answer = answer.or_store(CONTEXT)?;
         tx.commit().await.or_store(CONTEXT)?;
@@ -134,7 +134,7 @@ async fn uploading(
     let watch = tx.watch().uploading(upload);
     let rows = watch.run(query.fetch_all(&mut *tx)).await.flatten();
     let rows = rows.map_err(|error| failed(context, error));
-    tx.finish(rows.takes(RELAY, store.pool())).await
+    tx.finish(rows.needs_role(RELAY, store.pool())).await
 }
 
 /// Converts the server's error, and adds a hint to a lock timeout.
@@ -158,7 +158,7 @@ fn failed(context: &str, error: sqlx::Error) -> StoreError {
 fn only(rows: &[PgRow], context: &str) -> Result<Option<String>, StoreError> {
     match rows {
         [row] => row.try_get(0).or_store(context),
-        _ => Err(damaged(
+        _ => Err(corrupt(
             context,
             format!("expected 1 row, got {}", rows.len()),
         )),
@@ -167,7 +167,7 @@ fn only(rows: &[PgRow], context: &str) -> Result<Option<String>, StoreError> {
 
 fn verdict(word: Option<&str>, context: &str) -> Result<Verdict, StoreError> {
     word.and_then(Verdict::from_word)
-        .ok_or_else(|| damaged(context, format!("invalid message state {word:?}")))
+        .ok_or_else(|| corrupt(context, format!("invalid message state {word:?}")))
 }
 
 fn question(row: &PgRow) -> sqlx::Result<Question> {

@@ -53,17 +53,17 @@ const HEALTH: &str = "select consumer, max(restarts)::int8, least(sum(lost), 1e1
 
 impl PostgresInbox {
     /// Returns the consumers that have problems. An inbox of an older version has none.
-    pub(crate) async fn troubled(&self) -> Result<Vec<ConsumerHealth>, InboxError> {
+    pub(crate) async fn read_health(&self) -> Result<Vec<ConsumerHealth>, InboxError> {
         let queues = self.read_queues().await?;
         let query = sqlx::query_as(AssertSqlSafe(in_schema(HEALTH, self.schema())));
-        let mut tx = self.begin_looking().await?;
+        let mut tx = self.begin_admin().await?;
         let rows: Vec<(String, i64, i64, Option<i64>, i64)> =
             match query.persistent(false).fetch_all(&mut *tx).await {
                 Ok(rows) => rows,
                 Err(error) if code(&error).as_deref() == Some("42P01") => Vec::new(),
                 Err(error) => {
-                    let rights = "select (consumer, blocked)";
-                    let mut denied = self.denied(error, rights, &["inbox_deferred"]);
+                    let privileges = "select (consumer, blocked)";
+                    let mut denied = self.denied(error, privileges, &["inbox_deferred"]);
                     if let InboxError::Other(cause) = &mut denied
                         && let Some(NoPrivilege(text)) = cause.downcast_mut()
                     {
@@ -93,12 +93,12 @@ impl PostgresInbox {
     /// If the database returns an error.
     pub async fn standings(&self) -> Result<Vec<ConsumerStatus>, InboxError> {
         let query = sqlx::query(AssertSqlSafe(in_schema(STANDINGS, self.schema())));
-        let mut tx = self.begin_looking().await?;
+        let mut tx = self.begin_admin().await?;
         let rows = query.persistent(false).fetch_all(&mut *tx).await;
         let rows = rows.map_err(|error| self.denied(error, "select", &["inbox_consumer"]))?;
         // The pool may have only one connection.
         drop(tx);
-        let standings = rows.iter().map(standing);
+        let standings = rows.iter().map(consumer_status);
         let mut standings = standings.collect::<sqlx::Result<_>>().map_err(failed)?;
         ConsumerQueue::add_to_standings(&self.read_queues().await?, &mut standings);
         Ok(standings)
@@ -106,12 +106,12 @@ impl PostgresInbox {
 
     pub(crate) async fn enqueue_times(&self) -> Result<Vec<(String, DateTime<Utc>)>, InboxError> {
         let query = sqlx::query_as(AssertSqlSafe(in_schema(ENQUEUE_TIMES, self.schema())));
-        let mut tx = self.begin_looking().await?;
+        let mut tx = self.begin_admin().await?;
         let rows = query.persistent(false).fetch_all(&mut *tx).await;
         rows.map_err(failed)
     }
 
-    pub(crate) async fn leave_report(
+    pub(crate) async fn store_report(
         &self,
         consumer: &str,
         instance: &str,
@@ -139,7 +139,7 @@ impl PostgresInbox {
     }
 }
 
-fn standing(row: &PgRow) -> sqlx::Result<ConsumerStatus> {
+fn consumer_status(row: &PgRow) -> sqlx::Result<ConsumerStatus> {
     let status = ConsumerStatus::new(row.try_get(0)?, row.try_get(1)?, row.try_get(2)?);
     Ok(ConsumerStatus {
         waiting: row.try_get::<Option<i64>, _>(3)?.map(i64::unsigned_abs),

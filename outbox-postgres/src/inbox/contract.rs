@@ -77,8 +77,10 @@ impl PostgresInbox {
     ) -> Result<Vec<PgRow>, InboxError> {
         let mut tx = self.begin_own(BEGIN).await?;
         let rows = query.fetch_all(&mut *tx).await;
-        let rows = rows.map_err(|error| self.noted(error))?;
-        tx.commit().await.map_err(|error| self.noted(error))?;
+        let rows = rows.map_err(|error| self.convert_error(error))?;
+        tx.commit()
+            .await
+            .map_err(|error| self.convert_error(error))?;
         Ok(rows)
     }
 
@@ -109,7 +111,7 @@ impl PostgresInbox {
         let mut tx = self.begin_own(BEGIN).await?;
         let may_use = match self.may_use(&mut tx, "inbox", &["select", "insert"]).await {
             Err(error) if is_setup(&error) => false,
-            may_use => may_use.map_err(|error| self.noted(error))?,
+            may_use => may_use.map_err(|error| self.convert_error(error))?,
         };
         let login = quote_identifier(self.pool().connect_options().get_username());
         let schema = quote_identifier(self.schema());
@@ -160,7 +162,7 @@ impl PostgresInbox {
             Ok((row.try_get(0)?, row.try_get(1)?, row.try_get(2)?))
         };
         let (outcome, attempts, error): (String, Option<i32>, Option<String>) =
-            deferred.await.map_err(|error| self.noted(error))?;
+            deferred.await.map_err(|error| self.convert_error(error))?;
         let attempts = attempts.unwrap_or_default().unsigned_abs();
         DeferralOutcome::parse(&outcome, attempts, error.unwrap_or_default())
     }
@@ -211,11 +213,13 @@ impl InboxContract<Tx> for PostgresInbox {
     async fn check(&self, consumer: &str) -> Result<InboxAccess, InboxError> {
         let mut tx = self.begin_own(BEGIN).await?;
         let checked = self.check_on(&mut tx, consumer).await;
-        tx.rollback().await.map_err(|error| self.noted(error))?;
+        tx.rollback()
+            .await
+            .map_err(|error| self.convert_error(error))?;
         match checked {
             Ok(warning) => Ok(InboxAccess::Functions(warning)),
             Err(error) if is_setup(&error) => self.lesser_access(&error).await,
-            Err(error) => Err(self.noted(error)),
+            Err(error) => Err(self.convert_error(error)),
         }
     }
 
@@ -238,9 +242,9 @@ impl InboxContract<Tx> for PostgresInbox {
             Err(error) if matches!(code(&error).as_deref(), Some("53300" | DENIED)) => {
                 let mut pooled = self.pool().acquire().await.map_err(failed)?;
                 let checked = self.check_on(&mut pooled, consumer).await;
-                checked.map(drop).map_err(|error| self.noted(error))
+                checked.map(drop).map_err(|error| self.convert_error(error))
             }
-            Err(error) => Err(self.noted(error)),
+            Err(error) => Err(self.convert_error(error)),
         }
     }
 
@@ -277,7 +281,7 @@ impl InboxContract<Tx> for PostgresInbox {
             .bind(claim.started)
             .bind(long(claim.timeout.as_millis()));
         let rows = query.fetch_all(&mut **tx).await;
-        let result: String = value(&rows.map_err(|error| self.noted(error))?)?;
+        let result: String = value(&rows.map_err(|error| self.convert_error(error))?)?;
         let (verdicts, ticket) = result.split_once(' ').unwrap_or_default();
         Ok(InboxTicket {
             verdicts: verdicts.to_owned(),
@@ -311,7 +315,7 @@ impl InboxContract<Tx> for PostgresInbox {
             .map_err(|error| match code(&error).as_deref() {
                 _ if has_ended(&error) => InboxCommitError::Ended(EndedTransaction::ByHandler),
                 Some(ABORTED) => InboxCommitError::Verify(aborted(error)),
-                _ => InboxCommitError::Commit(self.noted(error)),
+                _ => InboxCommitError::Commit(self.convert_error(error)),
             })
     }
 
@@ -356,7 +360,7 @@ impl InboxContract<Tx> for PostgresInbox {
         match self.pool().fetch_all(AssertSqlSafe(fetch)).await {
             Ok(rows) => messages(&rows).map(Some),
             Err(error) if is_setup(&error) => Ok(None),
-            Err(error) => Err(self.noted(error)),
+            Err(error) => Err(self.convert_error(error)),
         }
     }
 
@@ -386,7 +390,7 @@ impl InboxContract<Tx> for PostgresInbox {
             tx.commit().await?;
             row.try_get(0)
         };
-        sent.await.map_err(|error| self.noted(error))
+        sent.await.map_err(|error| self.convert_error(error))
     }
 
     async fn prune_consumer(&self, consumer: &str, age: Duration) -> Result<(), InboxError> {

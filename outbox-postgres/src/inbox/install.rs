@@ -11,7 +11,7 @@ use sqlx::{AssertSqlSafe, Executor, PgConnection, Row};
 
 use super::admin::NoSchema;
 use super::pool::OwnTx;
-use super::{BEGIN, PostgresInbox, away, code, failed};
+use super::{BEGIN, PostgresInbox, code, failed, is_unavailable};
 use crate::connect::lock_wait::{LockWait, is_lock_timeout};
 
 /// How often [`PostgresInbox::migrate`] starts again because other processes create the same
@@ -47,7 +47,7 @@ impl PostgresInbox {
     pub async fn migrate(&self) -> Result<(), InboxError> {
         self.ensure_tables().await?;
         match self.make_functions(self.begin_own(BEGIN).await?).await {
-            Err(error) if away(&error) => Err(failed(error)),
+            Err(error) if is_unavailable(&error) => Err(failed(error)),
             Err(error) => {
                 tracing::warn!(
                     %error,
@@ -68,7 +68,7 @@ impl PostgresInbox {
     /// If the schema has an outbox or a newer inbox, or any step fails.
     pub async fn migrate_with_roles(&self) -> Result<u32, InboxError> {
         // This rejects a schema in which another role's code would run as a superuser.
-        match self.begin_looking().await {
+        match self.begin_admin().await {
             Err(InboxError::Other(cause)) if cause.is::<NoSchema>() => {}
             looked => drop(looked?),
         }

@@ -188,7 +188,7 @@ impl PostgresInbox {
             pool::close_stale(&self.pool).await;
         }
         let tx = self.pool.begin_with(begin).await;
-        tx.map_err(|error| self.noted(error))
+        tx.map_err(|error| self.convert_error(error))
     }
 
     /// Opens a connection outside the pool.
@@ -204,12 +204,13 @@ impl PostgresInbox {
 
     pub(crate) async fn detect_pooler(&self, tx: &mut PgConnection) -> Result<(), InboxError> {
         let detected = pooler::detect(&self.stateless, tx).await;
-        detected.map_err(|error| self.noted(error))
+        detected.map_err(|error| self.convert_error(error))
     }
 
     /// Converts `error`, and after an outage has the pool's connections tested.
-    pub(crate) fn noted(&self, error: sqlx::Error) -> InboxError {
-        self.suspect.fetch_or(away(&error), Ordering::AcqRel);
+    pub(crate) fn convert_error(&self, error: sqlx::Error) -> InboxError {
+        self.suspect
+            .fetch_or(is_unavailable(&error), Ordering::AcqRel);
         failed(error)
     }
 
@@ -288,7 +289,7 @@ impl Inbox for PostgresInbox {
             .bind(id)
             .execute(&mut **tx)
             .await
-            .map_err(|error| self.noted(error))?;
+            .map_err(|error| self.convert_error(error))?;
         Ok(inserted.rows_affected() == 1)
     }
 
@@ -311,7 +312,7 @@ impl Inbox for PostgresInbox {
             .bind(sorted)
             .fetch_one(&mut **tx)
             .await
-            .map_err(|error| self.noted(error))?;
+            .map_err(|error| self.convert_error(error))?;
         let accepted: Vec<Uuid> = row.try_get(0).map_err(failed)?;
         if accepted.len() == ids.len() {
             return Ok(vec![true; ids.len()]);
@@ -330,7 +331,7 @@ impl Inbox for PostgresInbox {
         error: &str,
     ) -> Result<(), InboxError> {
         let letter = Letter::new(tx, record, error).await;
-        let letter = letter.map_err(|error| self.noted(error))?;
+        let letter = letter.map_err(|error| self.convert_error(error))?;
         self.detect_pooler(tx).await?;
         self.query(&self.sql.dead_letter)
             .bind(consumer)
@@ -346,7 +347,7 @@ impl Inbox for PostgresInbox {
             .bind(letter.error)
             .execute(&mut **tx)
             .await
-            .map_err(|error| self.noted(error))?;
+            .map_err(|error| self.convert_error(error))?;
         Ok(())
     }
 
@@ -367,12 +368,14 @@ impl Inbox for PostgresInbox {
         instance: &str,
         report: &ConsumerReport,
     ) -> Result<(), InboxError> {
-        self.leave_report(consumer, instance, report).await
+        self.store_report(consumer, instance, report).await
     }
 
     fn is_outage(&self, error: &(dyn std::error::Error + 'static)) -> bool {
         let causes = std::iter::successors(Some(error), |error| error.source());
-        causes.filter_map(|cause| cause.downcast_ref()).any(away)
+        causes
+            .filter_map(|cause| cause.downcast_ref())
+            .any(is_unavailable)
     }
 }
 
@@ -410,7 +413,7 @@ impl Letter {
 }
 
 pub(crate) fn failed(error: sqlx::Error) -> InboxError {
-    match away(&error) {
+    match is_unavailable(&error) {
         true => InboxError::Outage(error.into()),
         false => InboxError::Other(error.into()),
     }
@@ -436,7 +439,7 @@ pub(crate) fn code(error: &sqlx::Error) -> Option<String> {
 
 /// Returns whether the database is at fault rather than the statement: it is unreachable, starting,
 /// stopping, out of connections, memory or disk, or a standby after a switchover.
-pub(crate) fn away(error: &sqlx::Error) -> bool {
+pub(crate) fn is_unavailable(error: &sqlx::Error) -> bool {
     use sqlx::Error;
     match error {
         Error::Io(_) | Error::Tls(_) => true,

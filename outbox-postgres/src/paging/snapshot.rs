@@ -40,7 +40,7 @@ impl Snapshot {
 
     /// Extends the 32 bits that `pg_locks` shows to a full xid. A running transaction is less than
     /// 2³¹ away from any snapshot, or the server would have stopped.
-    pub(crate) fn whole_xid(&self, low_bits: u32) -> u64 {
+    pub(crate) fn full_xid(&self, low_bits: u32) -> u64 {
         let near = low_bits.wrapping_sub(self.xmax as u32).cast_signed();
         self.xmax.saturating_add_signed(near.into())
     }
@@ -49,8 +49,8 @@ impl Snapshot {
 impl fmt::Display for Snapshot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}:", self.xmin, self.xmax)?;
-        for (place, xid) in self.running.iter().enumerate() {
-            let comma = if place == 0 { "" } else { "," };
+        for (index, xid) in self.running.iter().enumerate() {
+            let comma = if index == 0 { "" } else { "," };
             write!(f, "{comma}{xid}")?;
         }
         Ok(())
@@ -59,18 +59,18 @@ impl fmt::Display for Snapshot {
 
 /// The text is not `xmin:xmax:xid,xid,…`.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct NoSnapshot;
+pub(crate) struct InvalidSnapshot;
 
 impl FromStr for Snapshot {
-    type Err = NoSnapshot;
+    type Err = InvalidSnapshot;
 
-    fn from_str(text: &str) -> Result<Self, NoSnapshot> {
-        let number = |text: &str| text.parse::<u64>().map_err(|_| NoSnapshot);
+    fn from_str(text: &str) -> Result<Self, InvalidSnapshot> {
+        let number = |text: &str| text.parse::<u64>().map_err(|_| InvalidSnapshot);
         let mut parts = text.split(':');
         let (Some(xmin), Some(xmax), Some(running), None) =
             (parts.next(), parts.next(), parts.next(), parts.next())
         else {
-            return Err(NoSnapshot);
+            return Err(InvalidSnapshot);
         };
         let running = running.split(',').filter(|xid| !xid.is_empty());
         let snapshot = Self {
@@ -79,7 +79,7 @@ impl FromStr for Snapshot {
             running: running.map(number).collect::<Result<_, _>>()?,
         };
         let sorted = snapshot.running.is_sorted_by(|a, b| a < b);
-        sorted.then_some(snapshot).ok_or(NoSnapshot)
+        sorted.then_some(snapshot).ok_or(InvalidSnapshot)
     }
 }
 
@@ -97,7 +97,7 @@ mod tests {
             assert_eq!(snapshot(text).to_string(), text);
         }
         for text in ["", "1:2", "1:2:x", "1:2:3:4", "10:20:14,10"] {
-            assert_eq!(text.parse::<Snapshot>(), Err(NoSnapshot), "{text}");
+            assert_eq!(text.parse::<Snapshot>(), Err(InvalidSnapshot), "{text}");
         }
     }
 
@@ -121,8 +121,8 @@ mod tests {
     #[test]
     fn half_a_number_of_the_lock_table_is_completed_across_a_wrap() {
         let s = snapshot("4294967290:4294967300:4294967290");
-        assert_eq!(s.whole_xid(2), 4_294_967_298);
-        assert_eq!(s.whole_xid(4_294_967_290), 4_294_967_290);
-        assert_eq!(s.whole_xid(7), 4_294_967_303);
+        assert_eq!(s.full_xid(2), 4_294_967_298);
+        assert_eq!(s.full_xid(4_294_967_290), 4_294_967_290);
+        assert_eq!(s.full_xid(7), 4_294_967_303);
     }
 }

@@ -8,14 +8,14 @@ use super::snapshot::Snapshot;
 
 /// Rows in these gaps that the snapshot does not show.
 #[derive(Debug, Default)]
-pub(crate) struct ToCome<'a> {
+pub(crate) struct Unread<'a> {
     /// Both ends included.
     pub(crate) gaps: Vec<(Seq, Seq)>,
     /// With `None`, all rows in the gaps are unread.
     pub(crate) since: Option<&'a Snapshot>,
 }
 
-impl ToCome<'_> {
+impl Unread<'_> {
     /// Returns SQL that excludes these rows, to append to a condition on the message row `m`.
     pub(crate) fn left_out(&self) -> String {
         if self.gaps.is_empty() {
@@ -36,16 +36,16 @@ mod tests {
     #[test]
     fn of_a_gap_only_what_the_snapshot_shows_is_left_in() {
         let snapshot = "5:5:".parse().expect("a snapshot");
-        let mut to_come = ToCome {
+        let mut unread = Unread {
             gaps: vec![(3, 4), (7, 7)],
             since: None,
         };
         let all = " and (not m.seq <@ '{[3,4],[7,7]}'::int8multirange)";
-        assert_eq!(to_come.left_out(), all);
-        to_come.since = Some(&snapshot);
+        assert_eq!(unread.left_out(), all);
+        unread.since = Some(&snapshot);
         let shown = " or pg_visible_in_snapshot(m.xid, '5:5:'))";
-        assert!(to_come.left_out().ends_with(shown));
-        to_come.gaps.clear();
-        assert_eq!(to_come.left_out(), "");
+        assert!(unread.left_out().ends_with(shown));
+        unread.gaps.clear();
+        assert_eq!(unread.left_out(), "");
     }
 }

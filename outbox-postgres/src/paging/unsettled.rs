@@ -15,7 +15,7 @@ use super::snapshot::Snapshot;
 /// The progress of a scan for late rows that takes several pages: those at or below `through` that
 /// `snapshot` shows are settled too. It is stored in the columns `look` and `look_through`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Look {
+pub(crate) struct LateScan {
     pub(crate) snapshot: Snapshot,
     pub(crate) through: Seq,
 }
@@ -27,7 +27,7 @@ struct Page {
     /// `None` when some of the late rows that it shows come with a later page.
     snapshot: Option<Snapshot>,
     /// In that case, how far this page has scanned.
-    look: Option<Look>,
+    late_scan: Option<LateScan>,
     /// Late rows that are not settled.
     late: usize,
     /// Late rows of other destinations. They are not settled singly, but counted when the page is
@@ -48,11 +48,15 @@ pub(crate) struct Unsettled {
 }
 
 impl Unsettled {
-    pub(crate) fn load(cursor: Seq, snapshot: Option<Snapshot>, look: Option<Look>) -> Self {
+    pub(crate) fn load(
+        cursor: Seq,
+        snapshot: Option<Snapshot>,
+        late_scan: Option<LateScan>,
+    ) -> Self {
         let settled = Page {
             through: cursor,
             snapshot,
-            look,
+            late_scan,
             ..Page::default()
         };
         Self {
@@ -70,7 +74,7 @@ impl Unsettled {
         whole: bool,
         late: &[LateRow],
     ) {
-        let look = late.last().filter(|_| !whole).map(|row| Look {
+        let late_scan = late.last().filter(|_| !whole).map(|row| LateScan {
             snapshot: snapshot.clone(),
             through: row.seq,
         });
@@ -81,7 +85,7 @@ impl Unsettled {
         let page = Page {
             through,
             snapshot: whole.then(|| snapshot.clone()),
-            look,
+            late_scan,
             late: self.late.len() - known,
             others: others.iter().map(|row| row.seq).collect(),
         };
@@ -90,7 +94,7 @@ impl Unsettled {
             self.pages.push_back(page);
         } else if page.snapshot.is_some() {
             // Nothing to settle: the last page is known to be complete in a newer snapshot.
-            (last.snapshot, last.look) = (page.snapshot, None);
+            (last.snapshot, last.late_scan) = (page.snapshot, None);
         }
     }
 
@@ -116,8 +120,8 @@ impl Unsettled {
     }
 
     /// Returns how far the late rows of a newer snapshot are settled.
-    pub(crate) fn look(&self) -> Option<&Look> {
-        self.settled.look.as_ref()
+    pub(crate) fn late_scan(&self) -> Option<&LateScan> {
+        self.settled.late_scan.as_ref()
     }
 
     /// Whether a late row was handed out that is not settled.
@@ -212,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn only_gaps_behind_the_cursor_are_stored() {
+    fn only_gaps_up_to_the_cursor_are_stored() {
         let unsettled = Unsettled::load(0, None, None);
         let open = [(5, 20), (30, 30)];
         assert_eq!(unsettled.gaps(open.into_iter(), 10), [(5, 10)]);

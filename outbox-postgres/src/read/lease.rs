@@ -16,14 +16,14 @@ pub(crate) async fn beat(
     connection: &mut PgConnection,
     statements: &Statements,
     instance: &str,
-    place: &str,
+    address: &str,
 ) -> Result<Board, StoreError> {
     check_instance(instance)?;
     let doing = "write the relay's heartbeat";
     let beaten = statements
         .query(BEAT)
         .bind(instance)
-        .bind(place)
+        .bind(address)
         .fetch_one(&mut *connection)
         .await
         .or_store(doing)?;

@@ -74,13 +74,13 @@ pub(crate) async fn update(session: &mut PostgresSession) -> Result<(), StoreErr
     let taken = session.sequence.taken;
     let is_backlog = usize::try_from(taken - position).is_ok_and(|seqs| seqs >= session.limit.rows);
     known = known.max(is_backlog.then_some(taken));
-    let mut boarding = session.member.boarding(Subject::Sequence);
+    let mut waiter = session.member.waiter(Subject::Sequence);
     loop {
         if let Some(last) = known {
             session.sequence.advance(last, last);
             return Ok(());
         }
-        if let Some(_flight) = boarding.next().await {
+        if let Some(_flight) = waiter.next().await {
             refresh(session).await?;
             return Ok(());
         }

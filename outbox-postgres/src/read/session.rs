@@ -27,13 +27,13 @@ use super::{held, one_trip, page, settle, waiting};
 use crate::connect::pool::{Lane, Loan, Watch};
 use crate::connect::standbys::Standbys;
 use crate::connect::wal::Wal;
-use crate::error::{OrStoreError, damaged};
+use crate::error::{OrStoreError, corrupt};
 use crate::handle::PostgresStore;
 use crate::paging::gaps::EarlyFence;
 use crate::paging::ranges::read_ranges;
 use crate::paging::reading::{Reading, Stored};
 use crate::paging::snapshot::Snapshot;
-use crate::paging::unsettled::Look;
+use crate::paging::unsettled::LateScan;
 use crate::schema::identity::Identity;
 use crate::schema::preconditions;
 use crate::schema::recovery::{self, SequenceWatch};
@@ -99,9 +99,9 @@ impl PostgresSession {
         connection: &mut Loan,
         asked: Tick,
     ) -> Result<Self, StoreError> {
-        let (statements, place) = (store.statements(), store.place());
+        let (statements, address) = (store.statements(), store.address());
         let name = &lease.destination;
-        let incarnation = Identity::enter(connection, statements, place, name).await?;
+        let incarnation = Identity::enter(connection, statements, address, name).await?;
         preconditions::check(connection, statements, store.schema()).await?;
         let wal = Wal::probe(connection).await?;
         if store.standbys().is_some() {
@@ -406,7 +406,7 @@ impl LeaseState {
                 })?;
         state.reading = read_reading(&row, state.cursor)
             .or_store(doing)?
-            .ok_or_else(|| damaged(doing, "the progress record is malformed"))?;
+            .ok_or_else(|| corrupt(doing, "the progress record is malformed"))?;
         Ok(state)
     }
 
@@ -456,18 +456,19 @@ impl LeaseState {
 fn read_reading(row: &PgRow, cursor: Seq) -> sqlx::Result<Option<Stored>> {
     let snapshot: Option<&str> = row.try_get("snapshot")?;
     let snapshot = snapshot.map(str::parse::<Snapshot>).transpose();
-    let look: Option<&str> = row.try_get("look")?;
-    let look = look.map(str::parse::<Snapshot>).transpose();
-    let (Ok(snapshot), Ok(look), Some(gaps)) = (snapshot, look, read_ranges(row.try_get("gaps")?))
+    let late_scan: Option<&str> = row.try_get("look")?;
+    let late_scan = late_scan.map(str::parse::<Snapshot>).transpose();
+    let (Ok(snapshot), Ok(late_scan), Some(gaps)) =
+        (snapshot, late_scan, read_ranges(row.try_get("gaps")?))
     else {
         return Ok(None);
     };
     let through: Option<Seq> = row.try_get("look_through")?;
-    let look = look.zip(through);
+    let late_scan = late_scan.zip(through);
     Ok(Some(Stored {
         cursor,
         snapshot,
-        look: look.map(|(snapshot, through)| Look { snapshot, through }),
+        late_scan: late_scan.map(|(snapshot, through)| LateScan { snapshot, through }),
         gaps,
     }))
 }

@@ -10,7 +10,7 @@ use sqlx::Row;
 use super::session::PostgresSession;
 use super::{held, one_trip};
 use crate::connect::charset::Charset;
-use crate::error::{OrStoreError, damaged};
+use crate::error::{OrStoreError, corrupt};
 use crate::paging::gaps::EarlyFence;
 use crate::paging::ranges::write_ranges;
 use crate::paging::reading::Stored;
@@ -88,7 +88,7 @@ pub(crate) async fn in_one_trip(
 
 /// Returns the arguments of `settle.sql`, with every array empty.
 fn literals(session: &PostgresSession, reading: &Stored) -> Vec<String> {
-    let (look, anchor) = (reading.look.as_ref(), session.resets.anchor());
+    let (late_scan, anchor) = (reading.late_scan.as_ref(), session.resets.anchor());
     let (_, gaps_age) = session.reading.gaps(session.now());
     let mut values = vec![
         Some(session.lease.destination.clone()),
@@ -109,8 +109,8 @@ fn literals(session: &PostgresSession, reading: &Stored) -> Vec<String> {
     values.extend((10..=27).map(|_| Some("{}".to_owned())));
     values.extend([
         Some(session.lease.owner.clone()),
-        look.map(|look| look.snapshot.to_string()),
-        look.map(|look| look.through.to_string()),
+        late_scan.map(|late_scan| late_scan.snapshot.to_string()),
+        late_scan.map(|late_scan| late_scan.through.to_string()),
         anchor.map(|(seq, _)| seq.to_string()),
         anchor.map(|(_, created_at)| created_at.to_rfc3339()),
     ]);
@@ -208,8 +208,18 @@ async fn write(
         .bind(unrouted.iter().map(|u| u.first).collect::<Vec<_>>())
         .bind(unrouted.iter().map(|u| u.last).collect::<Vec<_>>())
         .bind(&session.lease.owner)
-        .bind(reading.look.as_ref().map(|look| look.snapshot.to_string()))
-        .bind(reading.look.as_ref().map(|look| look.through))
+        .bind(
+            reading
+                .late_scan
+                .as_ref()
+                .map(|late_scan| late_scan.snapshot.to_string()),
+        )
+        .bind(
+            reading
+                .late_scan
+                .as_ref()
+                .map(|late_scan| late_scan.through),
+        )
         .bind(anchor)
         .bind(anchor_created_at)
         .fetch_one(&mut *session.connection)
@@ -221,7 +231,7 @@ async fn write(
     }
     xid.map(|xid| {
         xid.parse()
-            .map_err(|_| damaged("settle", format!("xid {xid:?} is not a number")))
+            .map_err(|_| corrupt("settle", format!("xid {xid:?} is not a number")))
     })
     .transpose()
 }
@@ -243,7 +253,7 @@ async fn refused(
             && row.get::<Option<&str>, _>("owner") == Some(&session.lease.owner)
     });
     if leads {
-        return Ok(damaged("settle", otherwise));
+        return Ok(corrupt("settle", otherwise));
     }
     Ok(StoreError::LeaseLost {
         destination: session.lease.destination.clone(),

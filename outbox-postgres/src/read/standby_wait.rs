@@ -27,13 +27,13 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 /// The state of one session's waits.
 #[derive(Default)]
 pub(crate) struct StandbyWait {
-    held: Option<Held>,
+    held: Option<HeldPage>,
     /// The end of the last page with messages, until a settlement covers it.
     unsettled: Option<Seq>,
 }
 
 /// A page that was read and not yet returned.
-struct Held {
+struct HeldPage {
     page: Page,
     /// The primary's flush position after the page became durable there.
     target: Option<i64>,
@@ -62,7 +62,7 @@ pub(crate) async fn page(
         Some(held) => held,
         None => match session.read_page(limit).await? {
             page if page.messages.is_empty() => return Ok(page),
-            page => Held {
+            page => HeldPage {
                 page,
                 target: None,
                 flushed: None,

@@ -31,18 +31,18 @@ pub(crate) async fn among(
     if foreign.is_empty() || others_count {
         return Ok(Vec::new());
     }
-    let keep_nobodys = |foreign: &mut Foreign, routes: Arc<AllRoutes>| {
+    let keep_unrouted = |foreign: &mut Foreign, routes: Arc<AllRoutes>| {
         foreign.retain(|topic, found| {
-            !routes.anyones(found.first.min(from), found.last.min(through), topic)
+            !routes.any_covers(found.first.min(from), found.last.min(through), topic)
         });
     };
-    keep_nobodys(&mut foreign, session.member.all_routes());
+    keep_unrouted(&mut foreign, session.member.all_routes());
     if foreign.is_empty() {
         return Ok(Vec::new());
     }
     let watch = session.connected().await?;
     watch.clone().call(refresh_routes(session)).await?;
-    keep_nobodys(&mut foreign, session.member.all_routes());
+    keep_unrouted(&mut foreign, session.member.all_routes());
     if foreign.is_empty() || !watch.call(counts_unrouted(session)).await? {
         return Ok(Vec::new());
     }

@@ -14,10 +14,10 @@ use sqlx::postgres::PgRow;
 use sqlx::types::Json;
 use sqlx::{AssertSqlSafe, PgConnection, Row};
 
-use super::page::rows::{LogRow, copy_rows};
+use super::page::rows::{MessageRow, copy_rows};
 use super::page::statement::{copy_seqs, heads_of_seqs, lengths_of_key, lengths_of_seqs};
 use super::session::PostgresSession;
-use crate::error::{OrStoreError, damaged};
+use crate::error::{OrStoreError, corrupt};
 use crate::sql::{DUE, EDITED, PARKED, PARKED_ROWS, REQUESTED, REQUESTS};
 
 /// The most seqs in one scan after a marker. It filters by key, which has no index.
@@ -60,7 +60,7 @@ pub(crate) async fn due(
     let edited = rows[..taken].iter().filter(|row| row.edited);
     let edited: Vec<Seq> = edited.map(|row| row.seq).collect();
     if !edited.is_empty() {
-        put_edits(session, edited, &mut messages).await?;
+        apply_edits(session, edited, &mut messages).await?;
     }
     let next = rows.get(taken).map(|row| row.next_attempt);
     let messages = rows[..taken].iter().filter_map(|row| {
@@ -80,7 +80,7 @@ pub(crate) async fn due(
 }
 
 /// Replaces the committed payloads and headers with operators' edits.
-async fn put_edits(
+async fn apply_edits(
     session: &mut PostgresSession,
     seqs: Vec<Seq>,
     messages: &mut BTreeMap<Seq, Pending>,
@@ -125,7 +125,7 @@ impl WaitingRow {
 
 fn state(word: &str) -> Result<DeliveryState, StoreError> {
     DeliveryState::from_word(word)
-        .ok_or_else(|| damaged("read a delivery record", format!("unknown state {word:?}")))
+        .ok_or_else(|| corrupt("read a delivery record", format!("unknown state {word:?}")))
 }
 
 /// Returns a key's first parked messages: those with delivery records, or else those after its
@@ -153,7 +153,7 @@ pub(crate) async fn parked(
         .collect();
     if rows.is_empty() {
         return match marker {
-            Some(from) => behind_marker(session, key, from, limit).await,
+            Some(from) => after_marker(session, key, from, limit).await,
             None => Ok(Parked::default()),
         };
     }
@@ -214,7 +214,7 @@ async fn fetch_parked(
 /// Re-reads a key's messages after its marker, one range at a time. Rows that committed since the
 /// last page are left to the next page, which waits until they are durable and would otherwise
 /// duplicate them.
-async fn behind_marker(
+async fn after_marker(
     session: &mut PostgresSession,
     key: &KeyRef,
     from: Seq,
@@ -225,7 +225,7 @@ async fn behind_marker(
         .reading
         .position()
         .min(from.saturating_add(MARKER_SCAN_SEQS - 1));
-    let Some(to_come) = session.reading.to_come((from, end)) else {
+    let Some(unread) = session.reading.unread((from, end)) else {
         return Ok(Parked {
             through: Some(from - 1),
             more: true,
@@ -237,7 +237,7 @@ async fn behind_marker(
         &session.lease.destination,
         key,
         (from, end),
-        &to_come,
+        &unread,
         rows_max,
     );
     let found = lengths(&mut session.connection, sql).await?;
@@ -282,7 +282,7 @@ pub(crate) async fn requests(session: &mut PostgresSession) -> Result<Vec<Reques
             break;
         }
         let action = RequestAction::from_word(word)
-            .ok_or_else(|| damaged(doing, format!("unknown action {word:?}")))?;
+            .ok_or_else(|| corrupt(doing, format!("unknown action {word:?}")))?;
         let mut messages = requested(session, &seqs).await?;
         if row.get(4) {
             messages.retain(Requested::is_unsent);
@@ -309,7 +309,12 @@ async fn requested(
         .fetch_all(&mut *session.connection)
         .await
         .or_store(doing)?;
-    let column = |at: usize| heads.iter().map(|row| shown(row, at)).collect::<Vec<_>>();
+    let column = |at: usize| {
+        heads
+            .iter()
+            .map(|row| lossy_text(row, at))
+            .collect::<Vec<_>>()
+    };
     let seqs: Vec<Seq> = heads.iter().map(|row| row.get(0)).collect();
     let rows = session
         .store
@@ -325,7 +330,7 @@ async fn requested(
 }
 
 /// Converts a column to text lossily, because a `SQL_ASCII` database accepts any bytes.
-fn shown(row: &PgRow, at: usize) -> Option<String> {
+fn lossy_text(row: &PgRow, at: usize) -> Option<String> {
     let bytes = row.try_get_raw(at).ok()?.as_bytes().ok()?;
     Some(String::from_utf8_lossy(bytes).into_owned())
 }
@@ -427,7 +432,7 @@ async fn fetch_all(
         return Ok(messages);
     }
     let copy = copy_seqs(session.store.schema(), seqs);
-    let each = |row: LogRow| {
+    let each = |row: MessageRow| {
         let seq = row.seq;
         if let Some(message) = row.into_pending(false) {
             messages.insert(seq, message);

@@ -11,21 +11,21 @@ use crate::error::OrStoreError;
 use crate::sql::{ADMIN_ACTOR, Statement, Statements};
 
 /// Access to one schema of one database, for infrequent statements.
-pub(crate) struct Desk<'a> {
+pub(crate) struct AdminDb<'a> {
     pub(crate) pool: &'a Pool,
     pub(crate) schema: &'a str,
     /// The address at which this process reaches the store.
-    pub(crate) place: &'a str,
+    pub(crate) address: &'a str,
     pub(crate) statements: &'a Statements,
     pub(crate) standbys: Option<&'a Standbys>,
     pub(crate) actor: Option<&'a str>,
     pub(crate) audit_detail: Option<&'a str>,
 }
 
-impl Desk<'_> {
+impl AdminDb<'_> {
     /// Begins a transaction, and checks the schema's version.
     pub(crate) async fn begin(&self) -> Result<Loan, StoreError> {
-        let mut tx = self.begin_anywhere().await?;
+        let mut tx = self.begin_unchecked().await?;
         version::check(self, &mut tx).await?;
         if self.actor.or(self.audit_detail).is_some() {
             let named = self.query(ADMIN_ACTOR).bind(self.actor.unwrap_or_default());
@@ -48,7 +48,7 @@ impl Desk<'_> {
     }
 
     /// Begins a transaction without checking the schema.
-    pub(crate) async fn begin_anywhere(&self) -> Result<Loan, StoreError> {
+    pub(crate) async fn begin_unchecked(&self) -> Result<Loan, StoreError> {
         self.pool.begin().await
     }
 

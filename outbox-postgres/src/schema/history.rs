@@ -8,7 +8,7 @@ use outbox_migrations::{Compatibility, History, POSTGRES_VERSION};
 use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row};
 
-use super::admin_db::Desk;
+use super::admin_db::AdminDb;
 use crate::error::OrStoreError;
 use crate::sql::{ADMIN_MIGRATIONS, ADMIN_MIGRATIONS_ADDITIVE};
 
@@ -26,16 +26,16 @@ struct Recorded {
 }
 
 /// Returns the schema's version, if this binary can use the schema or upgrade it.
-pub(crate) async fn version(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<i64, StoreError> {
-    let breaking = desk.query(ADMIN_MIGRATIONS).fetch_all(&mut *tx).await;
+pub(crate) async fn version(db: &AdminDb<'_>, tx: &mut PgConnection) -> Result<i64, StoreError> {
+    let breaking = db.query(ADMIN_MIGRATIONS).fetch_all(&mut *tx).await;
     let breaking = breaking.or_store(CONTEXT)?;
     let has_additive = breaking.first().map_or(Ok(false), |row| row.try_get(3));
     let mut additive = Vec::new();
     if has_additive.or_store(CONTEXT)? {
-        let rows = desk.query(ADMIN_MIGRATIONS_ADDITIVE).fetch_all(tx).await;
+        let rows = db.query(ADMIN_MIGRATIONS_ADDITIVE).fetch_all(tx).await;
         additive = rows.or_store(CONTEXT)?;
     }
-    judge(desk, &recorded(&breaking)?, &recorded(&additive)?)
+    judge(db, &recorded(&breaking)?, &recorded(&additive)?)
 }
 
 fn recorded(rows: &[PgRow]) -> Result<Vec<Recorded>, StoreError> {
@@ -50,11 +50,15 @@ fn recorded(rows: &[PgRow]) -> Result<Vec<Recorded>, StoreError> {
     rows.or_store(CONTEXT)
 }
 
-fn judge(desk: &Desk<'_>, breaking: &[Recorded], additive: &[Recorded]) -> Result<i64, StoreError> {
+fn judge(
+    db: &AdminDb<'_>,
+    breaking: &[Recorded],
+    additive: &[Recorded],
+) -> Result<i64, StoreError> {
     let mut history = History::default();
     history.breaking = breaking.iter().map(|row| row.version).collect();
     history.additive = additive.iter().map(|row| row.version).collect();
-    let (schema, found) = (desk.schema, history.version());
+    let (schema, found) = (db.schema, history.version());
     let corrupt = |what: String, cure: &str| corrupt(schema, found, &what, cure);
     check_compatible(schema, &history)?;
     let checksums = checksums(schema);

@@ -32,16 +32,16 @@ use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row};
 use uuid::Uuid;
 
-use super::admin_db::Desk;
+use super::admin_db::AdminDb;
 use crate::connect::wal::{UNKNOWN_TIMELINE, Wal};
-use crate::error::{OrStoreError, damaged};
+use crate::error::{OrStoreError, corrupt};
 use crate::sql::{IDENTITY, IDENTITY_LEASE, IDENTITY_NOTE, IDENTITY_UPGRADED, Statements};
 
 const CONTEXT: &str = "read the store's identity";
 
 /// How many of the store's addresses are recorded. The oldest is dropped first. Relays that connect
 /// through a local proxy add an address for each machine. `beat.sql` has the same limit.
-const PLACES_MAX: usize = 32;
+const ADDRESSES_MAX: usize = 32;
 
 /// How often the write is retried. Relays that find a restarted store at the same time compete for
 /// it.
@@ -49,7 +49,7 @@ const ATTEMPTS_MAX: usize = 100;
 
 /// Where a store runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Home {
+pub(crate) struct Location {
     /// The system identifier from `initdb`. A base backup keeps it, and a dump does not.
     pub(crate) system: i64,
     /// Oid of the database: `CREATE DATABASE … TEMPLATE` changes it.
@@ -64,13 +64,13 @@ pub(crate) struct Home {
 
 /// The row of the table `identity`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Known {
+pub(crate) struct StoredIdentity {
     /// The id by which brokers identify the store's messages.
     pub(crate) history: Uuid,
     /// Where the store last ran.
-    pub(crate) home: Home,
+    pub(crate) location: Location,
     /// The addresses at which relays have reached it, the latest last.
-    pub(crate) places: Vec<String>,
+    pub(crate) addresses: Vec<String>,
     /// The history began before the promotion of this running server. Stored as a negative
     /// timeline, which earlier releases take for a promotion.
     inherited: bool,
@@ -80,8 +80,8 @@ pub(crate) struct Known {
 #[derive(Clone, Debug)]
 pub(crate) struct Identity {
     /// `None` before the first relay has opened it.
-    pub(crate) known: Option<Known>,
-    pub(crate) here: Home,
+    pub(crate) known: Option<StoredIdentity>,
+    pub(crate) here: Location,
     /// The names that release 3d6b46d left in the progress rows; read only while `known` is `None`.
     former_names: Vec<String>,
 }
@@ -106,8 +106,8 @@ impl Identity {
     }
 
     fn from_row(row: &PgRow) -> sqlx::Result<Self> {
-        let home = |from: usize| {
-            Ok::<_, sqlx::Error>(Home {
+        let location = |from: usize| {
+            Ok::<_, sqlx::Error>(Location {
                 system: row.try_get(from)?,
                 database: row.try_get(from + 1)?,
                 relation: row.try_get(from + 2)?,
@@ -117,31 +117,31 @@ impl Identity {
         };
         let history: Option<Uuid> = row.try_get(5)?;
         let known = history.map(|history| {
-            Ok::<_, sqlx::Error>(Known {
+            Ok::<_, sqlx::Error>(StoredIdentity {
                 history,
-                home: home(6)?,
-                places: row.try_get(11)?,
+                location: location(6)?,
+                addresses: row.try_get(11)?,
                 inherited: row.try_get::<i32, _>(9)? < 0,
             })
         });
         Ok(Self {
             known: known.transpose()?,
-            here: home(0)?,
+            here: location(0)?,
             former_names: Vec::new(),
         })
     }
 
     /// Returns the identity to store when a relay opens the store at `address`, or the reason why
     /// it must not.
-    pub(crate) fn find(&self, place: &str) -> Result<Known, String> {
+    pub(crate) fn find(&self, address: &str) -> Result<StoredIdentity, String> {
         match &self.known {
-            Some(known) => known.find(&self.here, place),
-            None => self.first(place),
+            Some(known) => known.find(&self.here, address),
+            None => self.first(address),
         }
     }
 
     /// The first identity of a store that is new, or that was upgraded from release 3d6b46d.
-    fn first(&self, place: &str) -> Result<Known, String> {
+    fn first(&self, address: &str) -> Result<StoredIdentity, String> {
         let (history, name) = self.here.upgraded_history();
         let system = format!("pg-{}-", self.here.system);
         let database = format!("-{}", self.here.database);
@@ -152,7 +152,7 @@ impl Identity {
                  restored from a dump, or copied"
             ));
         }
-        let mut known = Known::new(&self.here, place);
+        let mut known = StoredIdentity::new(&self.here, address);
         if self.former_names.contains(&name) {
             known.history = history;
         }
@@ -166,39 +166,39 @@ impl Identity {
     pub(crate) async fn enter(
         connection: &mut PgConnection,
         statements: &Statements,
-        place: &str,
+        address: &str,
         destination: &str,
     ) -> Result<String, StoreError> {
         for _ in 0..ATTEMPTS_MAX {
             let found = Self::read(&mut *connection, statements).await?;
-            let now = found.find(place).map_err(|problem| StoreError::Foreign {
+            let now = found.find(address).map_err(|problem| StoreError::Foreign {
                 destination: destination.to_owned(),
                 problem,
             })?;
             if found.known.as_ref() == Some(&now) {
                 return Ok(now.name());
             }
-            found.note(&mut *connection, statements, &now).await?;
+            found.record(&mut *connection, statements, &now).await?;
         }
-        Err(damaged(
+        Err(corrupt(
             CONTEXT,
             "other sessions keep changing it concurrently",
         ))
     }
 
     /// Writes `now`, unless another relay has written meanwhile.
-    async fn note(
+    async fn record(
         &self,
         connection: &mut PgConnection,
         statements: &Statements,
-        now: &Known,
+        now: &StoredIdentity,
     ) -> Result<(), StoreError> {
         let before = self.known.as_ref();
-        let failover = before.and_then(|known| known.home.failover_to(&self.here));
+        let failover = before.and_then(|known| known.location.failover_to(&self.here));
         let noted = now
             .bind(statements.query(IDENTITY_NOTE))
             .bind(before.map(|known| known.history))
-            .bind(before.map(|known| known.home.started_at))
+            .bind(before.map(|known| known.location.started_at))
             .bind(failover.map(|(old, _)| old))
             .bind(failover.map(|(_, new)| new))
             .fetch_optional(connection)
@@ -206,7 +206,7 @@ impl Identity {
             .or_store("record the store's location")?;
         if let (Some(_), Some(_), Some(before)) = (noted, failover, before) {
             tracing::warn!(
-                from = %before.home,
+                from = %before.location,
                 to = %self.here,
                 "failover: the store runs on a new primary. Messages that only the old primary \
                  had are lost with their transactions"
@@ -218,14 +218,14 @@ impl Identity {
 
 /// Implements [`Store::diverged`](outbox_core::Store::diverged).
 pub(crate) async fn diverged(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     lease: &Lease,
     incarnation: &str,
 ) -> Result<bool, StoreError> {
     let doing = "start a new history";
-    let mut tx = desk.begin_anywhere().await?;
+    let mut tx = db.begin_unchecked().await?;
     // A newer epoch at the broker proves nothing if another relay has claimed the lease.
-    let leads = desk.query(IDENTITY_LEASE).bind(&lease.destination);
+    let leads = db.query(IDENTITY_LEASE).bind(&lease.destination);
     let leads = leads.bind(&lease.owner).bind(lease.epoch);
     let leads = leads.fetch_one(&mut *tx).await.or_store(doing)?;
     if !leads.get::<bool, _>(0) {
@@ -234,43 +234,43 @@ pub(crate) async fn diverged(
             epoch: lease.epoch,
         });
     }
-    let found = Identity::read(&mut tx, desk.statements).await?;
+    let found = Identity::read(&mut tx, db.statements).await?;
     let Some(known) = &found.known else {
         return Ok(false);
     };
     // Another destination's relay was first, or the server changed again. The next session decides.
-    if known.name() != incarnation || known.home.started_at != found.here.started_at {
+    if known.name() != incarnation || known.location.started_at != found.here.started_at {
         return Ok(true);
     }
     if !known.inherited {
         return Ok(false);
     }
-    let new = Known {
+    let new = StoredIdentity {
         history: Uuid::now_v7(),
         inherited: false,
         ..known.clone()
     };
-    found.note(&mut tx, desk.statements, &new).await?;
+    found.record(&mut tx, db.statements, &new).await?;
     tx.commit().await.or_store(doing)?;
     Ok(true)
 }
 
 type Query = sqlx::query::Query<'static, sqlx::Postgres, sqlx::postgres::PgArguments>;
 
-impl Known {
+impl StoredIdentity {
     /// Starts a new history at this location.
-    pub(crate) fn new(here: &Home, place: &str) -> Self {
+    pub(crate) fn new(here: &Location, address: &str) -> Self {
         Self {
             history: Uuid::now_v7(),
-            home: here.clone(),
-            places: vec![place.to_owned()],
+            location: here.clone(),
+            addresses: vec![address.to_owned()],
             inherited: false,
         }
     }
 
     /// The name under which brokers know the store.
     fn name(&self) -> String {
-        match self.home.upgraded_history() {
+        match self.location.upgraded_history() {
             (history, name) if history == self.history => name,
             _ => self.history.to_string(),
         }
@@ -281,58 +281,58 @@ impl Known {
         let sign = if self.inherited { -1 } else { 1 };
         query
             .bind(self.history)
-            .bind(self.home.system)
-            .bind(self.home.database)
-            .bind(self.home.relation)
-            .bind(sign * self.home.timeline)
-            .bind(self.home.started_at)
-            .bind(self.places.clone())
+            .bind(self.location.system)
+            .bind(self.location.database)
+            .bind(self.location.relation)
+            .bind(sign * self.location.timeline)
+            .bind(self.location.started_at)
+            .bind(self.addresses.clone())
     }
 
     /// Compares the stored identity with the current location, by the table in the module's
     /// documentation.
-    fn find(&self, here: &Home, place: &str) -> Result<Self, String> {
-        self.home.is_same_store(here)?;
-        let reached_before = self.places.iter().any(|known| known == place);
-        let same_start = self.home.started_at == here.started_at;
+    fn find(&self, here: &Location, address: &str) -> Result<Self, String> {
+        self.location.is_same_store(here)?;
+        let reached_before = self.addresses.iter().any(|known| known == address);
+        let same_start = self.location.started_at == here.started_at;
         if !same_start && !reached_before {
-            return Err(self.moved(here, place));
+            return Err(self.moved(here, address));
         }
         let mut now = self.clone();
-        now.home = here.clone();
+        now.location = here.clone();
         now.inherited &= same_start;
         if here.timeline == UNKNOWN_TIMELINE {
-            now.home.timeline = self.home.timeline;
-        } else if ![UNKNOWN_TIMELINE, here.timeline].contains(&self.home.timeline) {
+            now.location.timeline = self.location.timeline;
+        } else if ![UNKNOWN_TIMELINE, here.timeline].contains(&self.location.timeline) {
             // The bundled log knows the messages of release 3d6b46d by seq alone, and would drop
             // new messages that reuse those seqs.
-            match self.home.upgraded_history().0 == self.history {
+            match self.location.upgraded_history().0 == self.history {
                 true => now.history = Uuid::now_v7(),
                 false => now.inherited = true,
             }
         }
         if !reached_before || !same_start {
-            now.places.retain(|known| known != place);
-            now.places.push(place.to_owned());
-            let surplus = now.places.len().saturating_sub(PLACES_MAX);
-            now.places.drain(..surplus);
+            now.addresses.retain(|known| known != address);
+            now.addresses.push(address.to_owned());
+            let surplus = now.addresses.len().saturating_sub(ADDRESSES_MAX);
+            now.addresses.drain(..surplus);
         }
         Ok(now)
     }
 
-    fn moved(&self, here: &Home, place: &str) -> String {
+    fn moved(&self, here: &Location, address: &str) -> String {
         format!(
-            "no relay has reached the store at {place} before, and that server was started at \
+            "no relay has reached the store at {address} before, and that server was started at \
              {}. The store's last known address is {}, on a server started at {}. Either this is \
              a copy running beside the original, or the store has moved",
             time(here.started_at),
-            self.places.join(", "),
-            time(self.home.started_at),
+            self.addresses.join(", "),
+            time(self.location.started_at),
         )
     }
 }
 
-impl Home {
+impl Location {
     /// Returns the history of a store that release 3d6b46d wrote here, and its name. The history
     /// consists of the three numbers in the name.
     fn upgraded_history(&self) -> (Uuid, String) {
@@ -372,7 +372,7 @@ impl Home {
     }
 }
 
-impl std::fmt::Display for Home {
+impl std::fmt::Display for Location {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(
             f,
@@ -394,8 +394,8 @@ fn time(at: DateTime<Utc>) -> String {
 mod tests {
     use super::*;
 
-    fn home(started: i64) -> Home {
-        Home {
+    fn location(started: i64) -> Location {
+        Location {
             system: 7_369,
             database: 16_384,
             relation: 16_400,
@@ -404,20 +404,24 @@ mod tests {
         }
     }
 
-    fn found(known: &Known, here: &Home, place: &str) -> Result<Known, String> {
+    fn found(
+        known: &StoredIdentity,
+        here: &Location,
+        address: &str,
+    ) -> Result<StoredIdentity, String> {
         let identity = Identity {
             known: Some(known.clone()),
             here: here.clone(),
             former_names: Vec::new(),
         };
-        identity.find(place)
+        identity.find(address)
     }
 
     #[test]
-    fn a_store_that_no_relay_has_opened_is_at_home_where_it_is_and_nobody_shares_its_history() {
+    fn new_store_gets_a_unique_history() {
         let new = Identity {
             known: None,
-            here: home(1),
+            here: location(1),
             former_names: Vec::new(),
         };
         let (one, other) = (new.find("a"), new.find("a"));
@@ -425,36 +429,36 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_goes_on_by_itself_where_the_store_was_reached_before_and_nowhere_else() {
-        let known = Known::new(&home(1), "a");
-        assert_eq!(found(&known, &home(1), "a"), Ok(known.clone()));
-        let restarted = found(&known, &home(2), "a").expect("goes on");
+    fn restarted_store_continues_only_at_a_known_address() {
+        let known = StoredIdentity::new(&location(1), "a");
+        assert_eq!(found(&known, &location(1), "a"), Ok(known.clone()));
+        let restarted = found(&known, &location(2), "a").expect("goes on");
         assert_eq!(
-            (restarted.history, &restarted.home),
-            (known.history, &home(2))
+            (restarted.history, &restarted.location),
+            (known.history, &location(2))
         );
-        let refused = found(&known, &home(2), "b").expect_err("a copy, as far as one can tell");
+        let refused = found(&known, &location(2), "b").expect_err("a copy, as far as one can tell");
         assert!(refused.contains("has moved"), "{refused}");
     }
 
     #[test]
     fn a_running_server_is_known_from_wherever_it_is_reached() {
-        let mut known = Known::new(&home(1), "first");
-        for n in 0..2 * PLACES_MAX {
-            known = found(&known, &home(1), &format!("relay-{n}")).expect("the same server");
+        let mut known = StoredIdentity::new(&location(1), "first");
+        for n in 0..2 * ADDRESSES_MAX {
+            known = found(&known, &location(1), &format!("relay-{n}")).expect("the same server");
         }
-        assert_eq!(known.places.len(), PLACES_MAX);
-        let last = format!("relay-{}", 2 * PLACES_MAX - 1);
-        found(&known, &home(2), &last).expect("reached before");
-        found(&known, &home(2), "first").expect_err("forgotten");
+        assert_eq!(known.addresses.len(), ADDRESSES_MAX);
+        let last = format!("relay-{}", 2 * ADDRESSES_MAX - 1);
+        found(&known, &location(2), &last).expect("reached before");
+        found(&known, &location(2), "first").expect_err("forgotten");
     }
 
     #[test]
     fn promotion_inherits_the_history_until_the_next_restart() {
-        let known = Known::new(&home(1), "a");
-        let on = |timeline, started| Home {
+        let known = StoredIdentity::new(&location(1), "a");
+        let on = |timeline, started| Location {
             timeline,
-            ..home(started)
+            ..location(started)
         };
         let promoted = found(&known, &on(2, 2), "a").expect("continues");
         assert!(promoted.inherited && promoted.history == known.history);
@@ -467,13 +471,13 @@ mod tests {
 
     #[test]
     fn promotion_replaces_the_history_of_release_3d6b46d() {
-        let known = Known {
-            history: home(1).upgraded_history().0,
-            ..Known::new(&home(1), "a")
+        let known = StoredIdentity {
+            history: location(1).upgraded_history().0,
+            ..StoredIdentity::new(&location(1), "a")
         };
-        let promoted = Home {
+        let promoted = Location {
             timeline: 2,
-            ..home(2)
+            ..location(2)
         };
         let one = found(&known, &promoted, "a").expect("goes on");
         let other = found(&known, &promoted, "a").expect("goes on");
@@ -486,19 +490,19 @@ mod tests {
 
     #[test]
     fn a_dump_and_a_copied_database_are_other_stores_even_on_the_running_server() {
-        let known = Known::new(&home(1), "a");
+        let known = StoredIdentity::new(&location(1), "a");
         let others = [
-            Home {
+            Location {
                 system: 1,
-                ..home(1)
+                ..location(1)
             },
-            Home {
+            Location {
                 database: 1,
-                ..home(1)
+                ..location(1)
             },
-            Home {
+            Location {
                 relation: 1,
-                ..home(1)
+                ..location(1)
             },
         ];
         for other in others {

@@ -32,18 +32,18 @@ pub(crate) const DECLARER: Role = Role {
 };
 
 /// Adds the role that a call needs to its privilege errors.
-pub(crate) trait Takes: Sized {
+pub(crate) trait NeedsRole: Sized {
     /// Names `role` in the hint if the pool's login was denied.
-    fn takes(self, role: Role, pool: &Pool) -> Self {
-        self.takes_as(role, pool.connect_options().get_username())
+    fn needs_role(self, role: Role, pool: &Pool) -> Self {
+        self.needs_role_for(role, pool.connect_options().get_username())
     }
 
     /// Names `role` in the hint if `login` was denied.
-    fn takes_as(self, role: Role, login: &str) -> Self;
+    fn needs_role_for(self, role: Role, login: &str) -> Self;
 }
 
-impl<T> Takes for Result<T, StoreError> {
-    fn takes_as(self, role: Role, login: &str) -> Self {
+impl<T> NeedsRole for Result<T, StoreError> {
+    fn needs_role_for(self, role: Role, login: &str) -> Self {
         self.map_err(|error| match error {
             StoreError::Refused { problem, cure } if cure == ANY_ROLE => StoreError::Refused {
                 problem: format!(

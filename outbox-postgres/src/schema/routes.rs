@@ -7,7 +7,7 @@ use outbox_core::{Seq, StoreError, TopicPattern};
 use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row};
 
-use crate::error::{OrStoreError, damaged};
+use crate::error::{OrStoreError, corrupt};
 use crate::sql::{OPEN_ROUTES, ROUTES, Statements};
 
 /// Routes that name one topic, and routes with a `*`. The first kind is much cheaper to match.
@@ -22,7 +22,7 @@ fn decode(rows: sqlx::Result<Vec<PgRow>>) -> Result<Vec<Route>, StoreError> {
         let pattern: &str = row.get(1);
         let pattern = pattern
             .parse()
-            .map_err(|e| damaged(doing, format!("{e}")))?;
+            .map_err(|e| corrupt(doing, format!("{e}")))?;
         Ok(Route::new(row.get(0), pattern, row.get(2), row.get(3)))
     };
     rows.or_store(doing)?.iter().map(route).collect()
@@ -112,7 +112,7 @@ impl AllRoutes {
     }
 
     /// Whether any destination covers `topic` somewhere from `from` through `through`.
-    pub(crate) fn anyones(&self, from: Seq, through: Seq, topic: &str) -> bool {
+    pub(crate) fn any_covers(&self, from: Seq, through: Seq, topic: &str) -> bool {
         self.of(topic).any(|route| route.overlaps(from, through))
     }
 
@@ -145,12 +145,12 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_is_somebodys_when_any_route_overlaps_the_stretch() {
+    fn topic_is_covered_when_any_route_overlaps_the_range() {
         for pattern in ["x", "x*"] {
             let routes = AllRoutes::new(routes(&[(pattern, 5, Some(9))]));
-            assert!(routes.anyones(9, 12, "x"));
-            assert!(!routes.anyones(10, 12, "x"));
-            assert!(!routes.anyones(9, 12, "y"));
+            assert!(routes.any_covers(9, 12, "x"));
+            assert!(!routes.any_covers(10, 12, "x"));
+            assert!(!routes.any_covers(9, 12, "y"));
             assert!(routes.throughout(5, 9, "x") && !routes.throughout(5, 10, "x"));
         }
     }

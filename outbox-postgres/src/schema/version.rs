@@ -3,16 +3,16 @@
 use outbox_core::StoreError;
 use sqlx::{PgConnection, PgExecutor, Row};
 
-use super::admin_db::Desk;
+use super::admin_db::AdminDb;
 use super::history;
 use crate::error::{ANY_ROLE, OrStoreError};
 use crate::sql::{self, ADMIN_HAS_VERSION, STRANGERS, TRUST};
 
 /// Checks, inside the caller's transaction, that this binary can use the schema. Returns the
 /// schema's version, which is higher than the binary's after additive migrations.
-pub(crate) async fn check(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<i64, StoreError> {
+pub(crate) async fn check(db: &AdminDb<'_>, tx: &mut PgConnection) -> Result<i64, StoreError> {
     let context = "read the schema's version";
-    let found = desk
+    let found = db
         .query(ADMIN_HAS_VERSION)
         .fetch_optional(&mut *tx)
         .await
@@ -21,29 +21,29 @@ pub(crate) async fn check(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<i64,
     let is_superuser = found.as_ref().map_or(Ok(true), |found| found.try_get(2));
     let may_be_superuser = is_superuser.or_store(context)?;
     if may_be_superuser {
-        trust(desk.schema, tx, None).await?;
+        reject_untrusted_members(db.schema, tx, None).await?;
     }
     let Some(found) = found else {
-        return Err(missing(desk.schema));
+        return Err(missing(db.schema));
     };
     if !found.try_get::<bool, _>(0).or_store(context)? {
         return Err(StoreError::Refused {
             problem: format!(
                 "this login lacks the USAGE privilege on schema {:?}",
-                desk.schema
+                db.schema
             ),
             cure: ANY_ROLE.to_owned(),
         });
     }
     if !found.try_get::<bool, _>(1).or_store(context)? {
-        return Err(missing(desk.schema));
+        return Err(missing(db.schema));
     }
     // So far only the catalogs were read. The next statements read the schema itself.
     if may_be_superuser {
-        refuse_strangers(desk.schema, &mut *tx).await?;
+        reject_untrusted_objects(db.schema, &mut *tx).await?;
     }
-    let version = history::version(desk, tx).await?;
-    check_current(desk.schema, version).map(|()| version)
+    let version = history::version(db, tx).await?;
+    check_current(db.schema, version).map(|()| version)
 }
 
 /// Rejects a schema that needs a migration.
@@ -63,7 +63,7 @@ pub(crate) fn check_current(schema: &str, version: i64) -> Result<(), StoreError
 }
 
 /// Rejects a superuser's login if another role than `trusted` can change the outbox's functions.
-pub(crate) async fn trust(
+pub(crate) async fn reject_untrusted_members(
     schema: &str,
     tx: &mut PgConnection,
     trusted: Option<&str>,
@@ -87,7 +87,7 @@ pub(crate) async fn trust(
 
 /// Rejects a superuser's login if a less privileged role could make it run code through this
 /// schema. The search path must be pinned.
-pub(crate) async fn refuse_strangers(
+pub(crate) async fn reject_untrusted_objects(
     schema: &str,
     on: impl PgExecutor<'_>,
 ) -> Result<(), StoreError> {

@@ -60,15 +60,15 @@ pub(crate) struct Flight {
 
 /// One session's attempts to get one result.
 #[derive(Debug)]
-pub(crate) struct Boarding {
+pub(crate) struct Waiter {
     flights: Flights,
     subject: Subject,
     waits: u32,
 }
 
 impl Flights {
-    pub(super) fn boarding(&self, subject: Subject) -> Boarding {
-        Boarding {
+    pub(super) fn waiter(&self, subject: Subject) -> Waiter {
+        Waiter {
             flights: self.clone(),
             subject,
             waits: 0,
@@ -76,7 +76,7 @@ impl Flights {
     }
 }
 
-impl Boarding {
+impl Waiter {
     /// Returns a flight if the caller is to run the statement. Returns `None` after waiting for
     /// another session's. The caller must hold no connection, because that session may need it.
     pub(crate) async fn next(&mut self) -> Option<Flight> {

@@ -7,10 +7,10 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 use outbox_core::{Seq, TopicPattern};
 
 use super::cache::{Cache, Fetched, Lacking, Reader};
-use super::flights::{Boarding, Flights, Subject};
+use super::flights::{Flights, Subject, Waiter};
 use super::{Origin, Tick, lock};
 use crate::paging::gaps::EarlyFence;
-use crate::paging::reading::{Ask, Found};
+use crate::paging::reading::{RangeQuery, RangeResult};
 use crate::schema::routes::{AllRoutes, Routes};
 
 /// A statement also reads for sessions that lag by up to this many seqs. Those further back would
@@ -93,7 +93,7 @@ impl Group {
 
 /// The sessions that will need the rows of a statement.
 #[derive(Debug)]
-pub(crate) struct Company {
+pub(crate) struct Audience {
     /// Including the one that reads.
     pub(crate) sessions: usize,
     /// The topics of all of them.
@@ -130,8 +130,8 @@ impl Member {
         self.presence.position.store(position, Ordering::Relaxed);
     }
 
-    pub(crate) fn boarding(&self, subject: Subject) -> Boarding {
-        self.group.flights.boarding(subject)
+    pub(crate) fn waiter(&self, subject: Subject) -> Waiter {
+        self.group.flights.waiter(subject)
     }
 
     /// The session's last snapshot was taken before this tick.
@@ -150,22 +150,22 @@ impl Member {
     }
 
     /// See [`Cache::serve`]. The session must be verified for [`Member::serial`] afterwards.
-    pub(crate) fn serve(&mut self, ask: &Ask<'_>, counted: Seq) -> Option<Found> {
+    pub(crate) fn serve(&mut self, wanted: &RangeQuery<'_>, counted: Seq) -> Option<RangeResult> {
         let routes = &self.presence.routes;
         let ours = |seq, topic: &str| routes.ours(seq, topic);
         self.group
             .cache()
-            .serve(&mut self.reader, ask, ours, counted)
+            .serve(&mut self.reader, wanted, ours, counted)
     }
 
     /// See [`Cache::lacking`].
-    pub(crate) fn lacking(&self, ask: &Ask<'_>) -> Lacking {
+    pub(crate) fn lacking(&self, wanted: &RangeQuery<'_>) -> Lacking {
         let ours = |seq, topic: &str| self.presence.routes.ours(seq, topic);
-        self.group.cache().lacking(&self.reader, ask, ours)
+        self.group.cache().lacking(&self.reader, wanted, ours)
     }
 
     /// Returns the sessions that need the rows from `lo` through `hi`.
-    pub(crate) fn company(&self, lo: Seq, hi: Seq) -> Company {
+    pub(crate) fn audience(&self, lo: Seq, hi: Seq) -> Audience {
         let members = lock(&self.group.members);
         let (mut sessions, mut passed, mut patterns) = (0, Seq::MAX, BTreeSet::new());
         for member in members.values() {
@@ -182,19 +182,19 @@ impl Member {
             true => "*".parse().into_iter().collect(),
             false => patterns.into_iter().cloned().collect(),
         };
-        Company {
+        Audience {
             sessions,
             patterns,
             passed,
         }
     }
 
-    /// Adds what was read for `company`, on the connection with this `serial`.
+    /// Adds what was read for `audience`, on the connection with this `serial`.
     pub(crate) fn fetched(
         &self,
         asked: &Lacking,
         fetched: Fetched,
-        company: &Company,
+        audience: &Audience,
         serial: Option<u64>,
     ) {
         let group = &self.group;
@@ -203,7 +203,7 @@ impl Member {
         latest.supplier = latest.supplier.max(self.reader.opened());
         drop(latest);
         let mut cache = group.cache.write().unwrap_or_else(PoisonError::into_inner);
-        cache.insert(asked, fetched, company.passed);
+        cache.insert(asked, fetched, audience.passed);
     }
 
     /// Returns the newest connection that has read for the cache, or `None` behind a pooler.

@@ -1,8 +1,8 @@
 //! What the sessions of one store share, so that N destinations do not read each row N times.
 //!
-//! Every session keeps its own [`Reading`](crate::paging::reading::Reading). It only takes the result of
-//! another session's statement where its own statement could have returned the same. [`Tick`]s
-//! decide that. `docs/internals/sharing.md` has the argument.
+//! Every session keeps its own [`Reading`](crate::paging::reading::Reading). It only takes the
+//! result of another session's statement where its own statement could have returned the same.
+//! [`Tick`]s decide that. `docs/internals/sharing.md` has the argument.
 //!
 //! - `cache`: rows and snapshots; `budget`: their memory.
 //! - `member`: a session's access to its group.
@@ -25,7 +25,7 @@ pub(crate) use cache::{Cache, Reader};
 pub(crate) use cache::{Fetched, Lacking, Row};
 pub(crate) use flights::Subject;
 use member::Group;
-pub(crate) use member::{Company, Member};
+pub(crate) use member::{Audience, Member};
 
 /// A point in this process's order of events. If one tick is greater, it was taken later.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

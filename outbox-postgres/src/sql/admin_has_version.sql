@@ -1,4 +1,4 @@
--- Caller: admin::version. Locks: none. Index: pg_class_relname_nsp_index.
+-- Caller: schema::version. Locks: none. Index: pg_class_relname_nsp_index.
 -- Reads the catalog, because to_regclass() fails on a schema that the role may not use.
 -- The last column: whether this login is a superuser.
 select has_schema_privilege(n.oid, 'usage'), c.oid is not null,

@@ -1,2 +1,2 @@
--- Caller: admin::history. Locks: none. Index: none, a handful of rows.
+-- Caller: schema::history. Locks: none. Index: none, a handful of rows.
 select version, success, checksum from {schema}._additive_migrations

@@ -1,5 +1,5 @@
--- Caller: preconditions::check, when a relay starts and when a session opens. Locks: none. Index:
--- none.
+-- Caller: preconditions::check, when a relay starts and when a session opens. Locks: none.
+-- Index: none.
 select pg_is_in_recovery(),
        row_security_active('{schema_in_text}.message'::regclass) or row_security_active('{schema_in_text}.kept'::regclass)
        or row_security_active('{schema_in_text}.delivery'::regclass),

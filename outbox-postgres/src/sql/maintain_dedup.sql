@@ -1,3 +1,3 @@
--- Caller: maintain. Locks: up to $1 expired dedup keys that no transaction holds. Index:
--- dedup_until.
+-- Caller: maintain. Locks: up to $1 expired dedup keys that no transaction holds.
+-- Index: dedup_until.
 select {schema}.maintain_dedup($1)

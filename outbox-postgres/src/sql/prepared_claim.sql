@@ -1,5 +1,5 @@
--- Caller: questions. Locks: the rows that it returns, skipping locked ones. Index:
--- prepared_undecided, prepared_pkey.
+-- Caller: questions. Locks: the rows that it returns, skipping locked ones.
+-- Index: prepared_undecided, prepared_pkey.
 -- $1 client, $2 limit, $3 seconds for which the claim lasts. If this relay dies, another one checks
 -- the messages after that.
 with due as materialized (

@@ -1,5 +1,5 @@
--- Caller: every check of the schema, before it is read. Locks: none. Index:
--- pg_depend_reference_index, pg_shdepend_depender_index.
+-- Caller: every check of the schema, before it is read. Locks: none.
+-- Index: pg_depend_reference_index, pg_shdepend_depender_index.
 -- If this login is a superuser, returns one object of the schema that a less privileged role owns,
 -- and that role. Its views, rules or triggers would run with this login's privileges. A role with
 -- TRIGGER can add a trigger to another role's table, so trigger functions count too. So does any

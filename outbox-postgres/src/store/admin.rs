@@ -16,47 +16,47 @@ use crate::admin::{
 };
 use crate::enqueue::payload_limit;
 use crate::handle::PostgresStore;
-use crate::schema::role::{DECLARER, OPERATOR, READER, RELAY, Takes};
+use crate::schema::role::{DECLARER, NeedsRole, OPERATOR, READER, RELAY};
 
 #[async_trait]
 #[outbox_macros::outline]
 impl Admin for PostgresStore {
     async fn migrate(&self) -> Result<u32, StoreError> {
-        migrate::migrate(&self.desk(), None).await
+        migrate::migrate(&self.admin_db(), None).await
     }
 
     async fn declare(&self, destinations: &[Destination]) -> Result<(), StoreError> {
-        declare::declare(&self.desk(), destinations)
+        declare::declare(&self.admin_db(), destinations)
             .await
-            .takes(DECLARER, self.pool())
+            .needs_role(DECLARER, self.pool())
     }
 
     async fn declared(&self) -> Result<Vec<Destination>, StoreError> {
-        declare::declared(&self.desk())
+        declare::declared(&self.admin_db())
             .await
-            .takes(READER, self.pool())
+            .needs_role(READER, self.pool())
     }
 
     async fn status(&self) -> Result<Status, StoreError> {
-        let reading = status::reading(&self.desk(), Depth::Records).await;
-        reading.map(|r| r.status).takes(READER, self.pool())
+        let reading = status::reading(&self.admin_db(), Depth::Records).await;
+        reading.map(|r| r.status).needs_role(READER, self.pool())
     }
 
     async fn reading(&self, counting: Counting) -> Result<Reading, StoreError> {
-        let reading = status::reading(&self.desk(), Depth::All(counting)).await;
-        reading.takes(READER, self.pool())
+        let reading = status::reading(&self.admin_db(), Depth::All(counting)).await;
+        reading.needs_role(READER, self.pool())
     }
 
     async fn exceptions(&self, filter: &ExceptionFilter) -> Result<ExceptionPage, StoreError> {
-        messages::exceptions(&self.desk(), filter)
+        messages::exceptions(&self.admin_db(), filter)
             .await
-            .takes(READER, self.pool())
+            .needs_role(READER, self.pool())
     }
 
     async fn message(&self, id: Uuid) -> Result<Option<MessageDetail>, StoreError> {
-        messages::message(&self.desk(), id)
+        messages::message(&self.admin_db(), id)
             .await
-            .takes(READER, self.pool())
+            .needs_role(READER, self.pool())
     }
 
     async fn request(
@@ -65,39 +65,39 @@ impl Admin for PostgresStore {
         action: RequestAction,
         selection: &Selection,
     ) -> Result<u64, StoreError> {
-        request::request(&self.desk(), destination, action, selection, None)
+        request::request(&self.admin_db(), destination, action, selection, None)
             .await
-            .takes(OPERATOR, self.pool())
+            .needs_role(OPERATOR, self.pool())
     }
 
     async fn edit(&self, destination: &str, edits: &[Edit]) -> Result<u64, StoreError> {
-        edit::edit(&self.desk(), destination, edits)
+        edit::edit(&self.admin_db(), destination, edits)
             .await
-            .takes(OPERATOR, self.pool())
+            .needs_role(OPERATOR, self.pool())
     }
 
     async fn adoption(&self) -> Result<Adoption, StoreError> {
-        adopt::adoption(&self.desk())
+        adopt::adoption(&self.admin_db())
             .await
-            .takes(READER, self.pool())
+            .needs_role(READER, self.pool())
     }
 
     async fn adopt(&self) -> Result<Vec<String>, StoreError> {
-        adopt::adopt(&self.desk())
+        adopt::adopt(&self.admin_db())
             .await
-            .takes(OPERATOR, self.pool())
+            .needs_role(OPERATOR, self.pool())
     }
 
     async fn note_log(&self, destination: &str, log: Uuid) -> Result<(), StoreError> {
-        logs::note(&self.desk(), destination, log)
+        logs::note(&self.admin_db(), destination, log)
             .await
-            .takes(RELAY, self.pool())
+            .needs_role(RELAY, self.pool())
     }
 
     async fn audit(&self, filter: &AuditFilter) -> Result<Vec<Decision>, StoreError> {
-        audit::audit(&self.desk(), filter)
+        audit::audit(&self.admin_db(), filter)
             .await
-            .takes(READER, self.pool())
+            .needs_role(READER, self.pool())
     }
 
     async fn note_reconciled(
@@ -105,15 +105,15 @@ impl Admin for PostgresStore {
         destination: &str,
         found: &Reconciled,
     ) -> Result<(), StoreError> {
-        ledger::note_run(&self.desk(), destination, found)
+        ledger::note_run(&self.admin_db(), destination, found)
             .await
-            .takes(RELAY, self.pool())
+            .needs_role(RELAY, self.pool())
     }
 
     async fn doctor(&self) -> Result<Vec<Finding>, StoreError> {
-        doctor::doctor(&self.desk())
+        doctor::doctor(&self.admin_db())
             .await
-            .takes(READER, self.pool())
+            .needs_role(READER, self.pool())
     }
 
     async fn import(
@@ -123,9 +123,9 @@ impl Admin for PostgresStore {
         to: u64,
         messages: &[Message],
     ) -> Result<(), StoreError> {
-        import::import(&self.desk(), source, from, to, messages)
+        import::import(&self.admin_db(), source, from, to, messages)
             .await
-            .takes(OPERATOR, self.pool())
+            .needs_role(OPERATOR, self.pool())
     }
 
     fn open_alerts(&self) -> Option<&dyn outbox_core::OpenAlerts> {
@@ -133,19 +133,19 @@ impl Admin for PostgresStore {
     }
 
     async fn alerts(&self) -> Result<Vec<FiringAlert>, StoreError> {
-        status::alerts(&self.desk())
+        status::alerts(&self.admin_db())
             .await
-            .takes(READER, self.pool())
+            .needs_role(READER, self.pool())
     }
 
     async fn visitors(&self) -> Result<Vec<Visitor>, StoreError> {
-        let visitors = crate::read::visit::records::visitors(&self.desk()).await;
-        visitors.takes(READER, self.pool())
+        let visitors = crate::read::visit::records::visitors(&self.admin_db()).await;
+        visitors.needs_role(READER, self.pool())
     }
 
     async fn disk_use(&self) -> Result<Option<DiskUse>, StoreError> {
-        let measured = disk::measure(&self.desk()).await;
-        measured.map(Some).takes(READER, self.pool())
+        let measured = disk::measure(&self.admin_db()).await;
+        measured.map(Some).needs_role(READER, self.pool())
     }
 
     async fn payload_limit(&self) -> Result<usize, StoreError> {
@@ -157,8 +157,8 @@ impl Admin for PostgresStore {
     }
 
     async fn set_protected(&self, wanted: bool) -> Result<bool, StoreError> {
-        let changed = protect::set(&self.desk(), wanted).await;
-        changed.takes(OPERATOR, self.pool())
+        let changed = protect::set(&self.admin_db(), wanted).await;
+        changed.needs_role(OPERATOR, self.pool())
     }
 
     fn timers(&self) -> Option<&dyn outbox_core::TimerAdmin> {
@@ -178,8 +178,8 @@ impl Admin for PostgresStore {
     }
 
     async fn import_position(&self, source: &str) -> Result<u64, StoreError> {
-        import::import_position(&self.desk(), source)
+        import::import_position(&self.admin_db(), source)
             .await
-            .takes(OPERATOR, self.pool())
+            .needs_role(OPERATOR, self.pool())
     }
 }

@@ -5,7 +5,7 @@ use outbox_migrations::{POSTGRES_VERSION, postgres_restore};
 use sqlx::{PgConnection, Row};
 
 use crate::error::OrStoreError;
-use crate::schema::admin_db::Desk;
+use crate::schema::admin_db::AdminDb;
 use crate::sql::{ADMIN_DUMPED, ADMIN_DUMPED_VERSION};
 
 const CONTEXT: &str = "check for a schema-only dump";
@@ -13,10 +13,10 @@ const CONTEXT: &str = "check for a schema-only dump";
 /// For a schema whose migration history is empty: returns the SQL that restores the missing rows,
 /// or `None` if the tables do not exist either.
 pub(super) async fn restore_sql(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
 ) -> Result<Option<String>, StoreError> {
-    let row = desk.query(ADMIN_DUMPED).fetch_one(&mut *tx).await;
+    let row = db.query(ADMIN_DUMPED).fetch_one(&mut *tx).await;
     let row = row.or_store(CONTEXT)?;
     let flag = |at: usize| row.try_get::<bool, _>(at).or_store(CONTEXT);
     if !flag(0)? {
@@ -26,7 +26,7 @@ pub(super) async fn restore_sql(
         problem: format!(
             "schema {:?} has the outbox's tables but no migration history, as after a schema-only \
              dump, and {why}",
-            desk.schema
+            db.schema
         ),
         cure,
     };
@@ -37,14 +37,14 @@ pub(super) async fn restore_sql(
     }
     let version: Option<i64> = match flag(2)? {
         true => {
-            let row = desk.query(ADMIN_DUMPED_VERSION).fetch_one(tx).await;
+            let row = db.query(ADMIN_DUMPED_VERSION).fetch_one(tx).await;
             row.and_then(|row| row.try_get(0))
         }
         false => row.try_get(3),
     }
     .or_store(CONTEXT)?;
     match version {
-        Some(version @ ..=POSTGRES_VERSION) => Ok(Some(postgres_restore(desk.schema, version))),
+        Some(version @ ..=POSTGRES_VERSION) => Ok(Some(postgres_restore(db.schema, version))),
         Some(version) => Err(reject(
             &format!("its version {version} is newer than this binary's {POSTGRES_VERSION}"),
             "run `outbox migrate` with a newer outbox".to_owned(),
@@ -54,7 +54,7 @@ pub(super) async fn restore_sql(
             format!(
                 "migrate the original database and dump it again. If the schema holds nothing that \
                  you need, run `drop schema {} cascade` and `outbox migrate` instead",
-                desk.quoted()
+                db.quoted()
             ),
         )),
     }

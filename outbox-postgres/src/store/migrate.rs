@@ -21,7 +21,7 @@ use sqlx::{AssertSqlSafe, PgConnection, Row};
 use super::dump;
 use crate::connect::lock_wait::{LockWait, is_lock_timeout};
 use crate::error::store_error;
-use crate::schema::admin_db::Desk;
+use crate::schema::admin_db::AdminDb;
 use crate::schema::{history, version};
 use crate::sql::{ADMIN_HAND_OVER, ADMIN_HAS_INBOX, GIVE_RIGHTS};
 
@@ -50,12 +50,12 @@ impl From<sqlx::Error> for Failure {
 }
 
 /// Creates or upgrades the schema, also when it belongs to `trusted`. Returns its version.
-pub(crate) async fn migrate(desk: &Desk<'_>, trusted: Option<&str>) -> Result<u32, StoreError> {
-    let migrations = postgres(desk.schema);
-    let prepare = postgres_prepare(desk.schema, trusted);
+pub(crate) async fn migrate(db: &AdminDb<'_>, trusted: Option<&str>) -> Result<u32, StoreError> {
+    let migrations = postgres(db.schema);
+    let prepare = postgres_prepare(db.schema, trusted);
     let (mut races, mut wait) = (0, LockWait::new(LOCK_WAIT_MAX));
     loop {
-        match step(desk, &migrations, &prepare, trusted, &wait).await {
+        match step(db, &migrations, &prepare, trusted, &wait).await {
             Ok(None) => (races, wait) = (0, LockWait::new(LOCK_WAIT_MAX)),
             Ok(Some(version)) => return Ok(u32::try_from(version).unwrap_or(u32::MAX)),
             Err(Failure::Sql(error)) if is_lock_timeout(&error) => {
@@ -66,11 +66,11 @@ pub(crate) async fn migrate(desk: &Desk<'_>, trusted: Option<&str>) -> Result<u3
                     );
                 }
                 if !wait.retry().await {
-                    return Err(failed(desk, error));
+                    return Err(failed(db, error));
                 }
             }
             Err(Failure::Sql(error)) if races < RACES_MAX && is_race(&error) => races += 1,
-            Err(Failure::Sql(error)) => return Err(failed(desk, error)),
+            Err(Failure::Sql(error)) => return Err(failed(db, error)),
             Err(Failure::Schema(error)) => return Err(error),
         }
     }
@@ -78,14 +78,14 @@ pub(crate) async fn migrate(desk: &Desk<'_>, trusted: Option<&str>) -> Result<u3
 
 /// Runs the next step in a transaction. Returns the schema's version when it was the last one.
 async fn step(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     migrations: &[PostgresMigration],
     prepare: &str,
     trusted: Option<&str>,
     wait: &LockWait,
 ) -> Result<Option<i64>, Failure> {
-    let mut tx = desk.begin_anywhere().await.map_err(Failure::Schema)?;
-    let trust = version::trust(desk.schema, &mut tx, trusted).await;
+    let mut tx = db.begin_unchecked().await.map_err(Failure::Schema)?;
+    let trust = version::reject_untrusted_members(db.schema, &mut tx, trusted).await;
     trust.map_err(Failure::Schema)?;
     // A message is parsed before it runs, so the setting for literals precedes the migration's.
     let turn = format!(
@@ -94,21 +94,21 @@ async fn step(
     );
     run(&mut tx, &turn).await?;
     run(&mut tx, prepare).await?;
-    let found = history::version(desk, &mut tx).await;
+    let found = history::version(db, &mut tx).await;
     let found = found.map_err(Failure::Schema)?;
     let next = migrations.iter().find(|m| m.version > found);
     let whole = match found {
-        0 => without_history(desk, &mut tx).await?,
+        0 => without_history(db, &mut tx).await?,
         _ => None,
     };
     let sql = match (whole, next) {
         (Some(sql), _) => sql,
-        (None, Some(migration)) => match hand_over(desk, &mut tx, found).await? {
+        (None, Some(migration)) => match hand_over(db, &mut tx, found).await? {
             Some(sql) => sql,
-            None => postgres_step(migration, desk.schema),
+            None => postgres_step(migration, db.schema),
         },
         // Roles that were missing at the last migration may exist now.
-        (None, None) => desk.statements.get(GIVE_RIGHTS).as_str().to_owned(),
+        (None, None) => db.statements.get(GIVE_RIGHTS).as_str().to_owned(),
     };
     if let Err(error) = run(&mut tx, &(wait.statement() + &sql)).await {
         // A dropped transaction would stay open during the pause.
@@ -123,31 +123,27 @@ async fn step(
 /// installs the current schema. Returns `None` if it has an inbox. Consumers may be running then,
 /// and the migrations lock one of their tables at a time.
 async fn without_history(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
 ) -> Result<Option<String>, Failure> {
-    if let Some(sql) = dump::restore_sql(desk, tx).await.map_err(Failure::Schema)? {
+    if let Some(sql) = dump::restore_sql(db, tx).await.map_err(Failure::Schema)? {
         return Ok(Some(sql));
     }
-    let has_inbox: bool = desk
-        .query(ADMIN_HAS_INBOX)
-        .fetch_one(tx)
-        .await?
-        .try_get(0)?;
-    Ok((!has_inbox).then(|| postgres_install(desk.schema)))
+    let has_inbox: bool = db.query(ADMIN_HAS_INBOX).fetch_one(tx).await?.try_get(0)?;
+    Ok((!has_inbox).then(|| postgres_install(db.schema)))
 }
 
 /// Returns the statement that changes the owner of one table ahead of migration [`ONE_OWNER`],
 /// which then has no table left to lock.
 async fn hand_over(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
     version: i64,
 ) -> sqlx::Result<Option<String>> {
     if version >= ONE_OWNER {
         return Ok(None);
     }
-    let row = desk.query(ADMIN_HAND_OVER).fetch_optional(tx).await?;
+    let row = db.query(ADMIN_HAND_OVER).fetch_optional(tx).await?;
     row.map(|row| row.try_get(0)).transpose()
 }
 
@@ -157,7 +153,7 @@ async fn run(tx: &mut PgConnection, sql: &str) -> sqlx::Result<()> {
 }
 
 /// Converts the server's error, with a hint for the known causes.
-fn failed(desk: &Desk<'_>, error: sqlx::Error) -> StoreError {
+fn failed(db: &AdminDb<'_>, error: sqlx::Error) -> StoreError {
     let database = error.as_database_error();
     let code = database.and_then(|error| error.code()).unwrap_or_default();
     let known = database.and_then(|error| error.try_downcast_ref::<PgDatabaseError>());
@@ -174,7 +170,7 @@ fn failed(desk: &Desk<'_>, error: sqlx::Error) -> StoreError {
              shows the oldest), and try again"
                 .to_owned()
         }
-        _ => return store_error(&format!("migrate schema {:?}", desk.schema), error),
+        _ => return store_error(&format!("migrate schema {:?}", db.schema), error),
     };
     StoreError::Refused {
         problem: database.map(|e| e.message().to_owned()).unwrap_or_default(),

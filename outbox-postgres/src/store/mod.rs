@@ -24,7 +24,7 @@ use crate::handle::{PostgresOptions, PostgresStore, check_schema_name};
 use crate::inbox::PostgresInbox;
 use crate::read::lease;
 use crate::read::session::PostgresSession;
-use crate::schema::role::{RELAY, Takes};
+use crate::schema::role::{NeedsRole, RELAY};
 use crate::schema::{identity, preconditions};
 use crate::sql::Statements;
 
@@ -67,7 +67,7 @@ impl PostgresStore {
     /// # Errors
     /// As [`Admin::migrate`](outbox_core::Admin::migrate).
     pub async fn migrate_trusting(&self, owner: &str) -> Result<u32, StoreError> {
-        migrate::migrate(&self.desk(), Some(owner)).await
+        migrate::migrate(&self.admin_db(), Some(owner)).await
     }
 
     /// Returns the inbox in this database and schema, on this store's connections. It is meant for
@@ -83,7 +83,11 @@ impl PostgresStore {
 impl Store for PostgresStore {
     async fn check(&self) -> Result<(), StoreError> {
         let checked = self.until_failover(async {
-            let mut tx = self.desk().begin().await.takes(RELAY, self.pool())?;
+            let mut tx = self
+                .admin_db()
+                .begin()
+                .await
+                .needs_role(RELAY, self.pool())?;
             let checked = preconditions::check(&mut tx, self.statements(), self.schema()).await;
             tx.finish(checked).await
         });
@@ -92,7 +96,7 @@ impl Store for PostgresStore {
             return Ok(());
         }
         let checked = self.until_failover(async {
-            let mut tx = self.desk().begin_anywhere().await?;
+            let mut tx = self.admin_db().begin_unchecked().await?;
             let checked = Standbys::check(&mut tx, self.statements()).await;
             tx.finish(checked.map(drop)).await
         });
@@ -103,9 +107,9 @@ impl Store for PostgresStore {
         let mut loan = self.pool().borrow(Lane::Heartbeat).await?;
         let (watch, statements) = (loan.watch(), self.statements());
         let board = watch
-            .call(lease::beat(&mut loan, statements, instance, self.place()))
+            .call(lease::beat(&mut loan, statements, instance, self.address()))
             .await;
-        loan.finish(board.takes(RELAY, self.pool())).await
+        loan.finish(board.needs_role(RELAY, self.pool())).await
     }
 
     async fn report(&self, instance: &str, report: &RelayReport) -> Result<(), StoreError> {
@@ -128,25 +132,25 @@ impl Store for PostgresStore {
     }
 
     async fn ring(&self) -> Result<(), StoreError> {
-        let ring = wake_up::ring(self.statements(), self.schema());
+        let ring = wake_up::notify_sql(self.statements(), self.schema());
         self.pool().script(ring).await?.map(drop).or_store("ring")
     }
 
     async fn rung(&self) -> Result<(), StoreError> {
-        let notified = async { self.bell().await.wait(self.pool(), self.schema()).await };
+        let notified = async { self.listener().await.wait(self.pool(), self.schema()).await };
         self.pool().until_closed(notified).await?
     }
 
     async fn backlogs(&self) -> Result<Vec<Backlog>, StoreError> {
         let tallies = self
-            .until_failover(status::tallies(&self.desk(), Depth::Records))
+            .until_failover(status::tallies(&self.admin_db(), Depth::Records))
             .await?;
         Ok(tallies.into_iter().map(Backlog::from).collect())
     }
 
     async fn tallies(&self) -> Result<Vec<Tally>, StoreError> {
         let depth = Depth::All(Counting::Bounded);
-        self.until_failover(status::tallies(&self.desk(), depth))
+        self.until_failover(status::tallies(&self.admin_db(), depth))
             .await
     }
 
@@ -182,7 +186,7 @@ impl Store for PostgresStore {
     }
 
     async fn diverged(&self, lease: &Lease, incarnation: &str) -> Result<bool, StoreError> {
-        self.until_failover(identity::diverged(&self.desk(), lease, incarnation))
+        self.until_failover(identity::diverged(&self.admin_db(), lease, incarnation))
             .await
     }
 
@@ -222,7 +226,7 @@ impl Store for PostgresStore {
 
     async fn close(&self) {
         self.pool().close().await;
-        self.bell().await.close().await;
+        self.listener().await.close().await;
         self.consumer_pool().close().await;
     }
 

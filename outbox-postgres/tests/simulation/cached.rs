@@ -6,8 +6,8 @@ use outbox_core::{PageLimit, Seq, StoreError};
 
 use super::faults::Fault;
 use super::table::World;
-use crate::error::damaged;
-use crate::paging::reading::{Ask, Found, LateAsk, LateFound, Log};
+use crate::error::corrupt;
+use crate::paging::reading::{LateQuery, LateResult, MessageTable, RangeQuery, RangeResult};
 use crate::sharing::{Cache, Fetched, Lacking, Reader, Row, Tick};
 
 /// The cache, as the simulated session sees it.
@@ -54,14 +54,14 @@ impl Shared {
     async fn fetch(&mut self, world: &mut World, asked: &Lacking, limit: PageLimit, ours: bool) {
         let (began, mut taken) = (Tick::now(), world.server.last_value());
         let reach = asked.bound + world.random.pick(&[0, 2, 256]);
-        let ask = Ask {
+        let wanted = RangeQuery {
             after: asked.after,
             bound: reach,
             look_up: &asked.look_up,
             limit,
         };
         let found = world
-            .stretch(&ask)
+            .read_range(&wanted)
             .await
             .expect("the simulation does not fail");
         let Some(looked_up) = found.looked_up else {
@@ -96,55 +96,59 @@ impl Shared {
             .insert(&asked.read_ahead(reach, taken), fetched, passed);
     }
 
-    /// Reads what the cache lacks for `ask`, and often further, as `page::short` does.
-    pub(super) async fn read_ahead(&mut self, world: &mut World, ask: &Ask<'_>) {
+    /// Reads what the cache lacks for `wanted`, and often further, as `page::short` does.
+    pub(super) async fn read_ahead(&mut self, world: &mut World, wanted: &RangeQuery<'_>) {
         let ours = |seq, _: &str| world.server.row(seq).ours;
-        let lacking = self.cache.lacking(&self.reader, ask, ours);
-        self.fetch(world, &lacking, ask.limit, true).await;
+        let lacking = self.cache.lacking(&self.reader, wanted, ours);
+        self.fetch(world, &lacking, wanted.limit, true).await;
     }
 
     /// Also checks step 2 of the proof: a seq that may become a gap was taken before the snapshot.
-    fn serve(&mut self, world: &World, ask: &Ask<'_>) -> Result<Option<Found>, StoreError> {
+    fn serve(
+        &mut self,
+        world: &World,
+        wanted: &RangeQuery<'_>,
+    ) -> Result<Option<RangeResult>, StoreError> {
         let ours = |seq, _: &str| world.server.row(seq).ours;
-        let found = self.cache.serve(&mut self.reader, ask, ours, 0);
+        let found = self.cache.serve(&mut self.reader, wanted, ours, 0);
         if let Some(found) = &found
             && !found.cut
-            && ask.bound > self.taken_at[&found.snapshot.to_string()]
+            && wanted.bound > self.taken_at[&found.snapshot.to_string()]
         {
-            return Err(damaged("serve", "a missing seq is newer than the snapshot"));
+            return Err(corrupt("serve", "a missing seq is newer than the snapshot"));
         }
         Ok(found)
     }
 }
 
 /// Reads as `page::cached` does, or without a cache.
-pub(super) struct SharedLog<'a> {
+pub(super) struct CachedTable<'a> {
     pub(super) world: &'a mut World,
     pub(super) shared: Option<&'a mut Shared>,
 }
 
-impl Log for SharedLog<'_> {
-    async fn stretch(&mut self, ask: &Ask<'_>) -> Result<Found, StoreError> {
+impl MessageTable for CachedTable<'_> {
+    async fn read_range(&mut self, wanted: &RangeQuery<'_>) -> Result<RangeResult, StoreError> {
         let world = &mut *self.world;
         let Some(shared) = self.shared.as_deref_mut() else {
-            return world.stretch(ask).await;
+            return world.read_range(wanted).await;
         };
-        if let Some(found) = shared.serve(world, ask)? {
+        if let Some(found) = shared.serve(world, wanted)? {
             shared.hits += 1;
             return Ok(found);
         }
         if !world.random.one_in(5) {
-            shared.read_ahead(world, ask).await;
-            if let Some(found) = shared.serve(world, ask)? {
+            shared.read_ahead(world, wanted).await;
+            if let Some(found) = shared.serve(world, wanted)? {
                 return Ok(found);
             }
         }
-        let found = world.stretch(ask).await;
+        let found = world.read_range(wanted).await;
         shared.reader.advance(Tick::now());
         found
     }
 
-    async fn late(&mut self, ask: &LateAsk<'_>) -> Result<LateFound, StoreError> {
-        self.world.late(ask).await
+    async fn late(&mut self, wanted: &LateQuery<'_>) -> Result<LateResult, StoreError> {
+        self.world.late(wanted).await
     }
 }

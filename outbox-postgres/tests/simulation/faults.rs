@@ -42,7 +42,7 @@ pub(super) enum Fault {
     /// The lock table is read before the page instead of after it.
     LocksBeforePage,
     /// Late rows are handed out after newer ones.
-    LateBehindNewer,
+    LateAfterNewer,
     /// The reader does not wait until its rows are durable.
     NotFlushed,
     /// The store gets the snapshot of the newest page, though older ones are settled.
@@ -50,7 +50,7 @@ pub(super) enum Fault {
     /// Late rows count as settled once they were read.
     LateSettledEarly,
     /// The progress of a scan for late rows that takes several pages is not stored.
-    LookForgotten,
+    LateScanNotStored,
 }
 
 impl Fault {
@@ -70,10 +70,10 @@ impl Fault {
         Self::FenceIsXmax,
         Self::EarlyFenceCoversLaterSeqs,
         Self::LocksBeforePage,
-        Self::LateBehindNewer,
+        Self::LateAfterNewer,
         Self::NotFlushed,
         Self::StoredSnapshotTooNew,
         Self::LateSettledEarly,
-        Self::LookForgotten,
+        Self::LateScanNotStored,
     ];
 }

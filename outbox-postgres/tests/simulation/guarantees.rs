@@ -8,22 +8,22 @@ use outbox_core::Seq;
 use super::server::Server;
 
 /// The description of a violated guarantee.
-pub(super) type Broken = String;
+pub(super) type Violation = String;
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Told {
+struct Delivery {
     /// The last session that handed it out, counted from 1.
-    life: u32,
+    session: u32,
     settled: bool,
 }
 
 #[derive(Debug)]
-pub(super) struct Promises {
-    life: u32,
+pub(super) struct Guarantees {
+    session: u32,
     /// By seq, from 1.
-    told: Vec<Told>,
+    delivered: Vec<Delivery>,
     /// How many messages of each commit were handed out at least once.
-    told_of: Vec<u32>,
+    delivered_of: Vec<u32>,
     /// All messages of earlier commits were handed out.
     whole_below: u32,
     /// The last seq handed out of each transaction.
@@ -37,12 +37,12 @@ pub(super) struct Promises {
     pub(super) repeated: u64,
 }
 
-impl Default for Promises {
+impl Default for Guarantees {
     fn default() -> Self {
         Self {
-            life: 1,
-            told: Vec::new(),
-            told_of: Vec::new(),
+            session: 1,
+            delivered: Vec::new(),
+            delivered_of: Vec::new(),
             whole_below: 0,
             last_of: Vec::new(),
             may_repeat: HashSet::new(),
@@ -53,15 +53,15 @@ impl Default for Promises {
     }
 }
 
-impl Promises {
+impl Guarantees {
     /// Starts a new session. `may_repeat` has the settled messages of partly settled pages.
-    pub(super) fn begin_life(&mut self, may_repeat: HashSet<Seq>) {
-        self.life += 1;
+    pub(super) fn begin_session(&mut self, may_repeat: HashSet<Seq>) {
+        self.session += 1;
         self.may_repeat = may_repeat;
     }
 
     /// Checks and records a message that is handed out.
-    pub(super) fn hand_out(&mut self, server: &Server, seq: Seq) -> Result<(), Broken> {
+    pub(super) fn hand_out(&mut self, server: &Server, seq: Seq) -> Result<(), Violation> {
         let row = server.row(seq);
         if row.commit == 0 {
             return Err(format!("{seq} was handed out and never committed"));
@@ -70,16 +70,16 @@ impl Promises {
             return Err(format!("{seq} was handed out before it was durable"));
         }
         self.handed_out += 1;
-        self.told.resize(
-            self.told.len().max(server.last_value() as usize),
-            Told::default(),
+        self.delivered.resize(
+            self.delivered.len().max(server.last_value() as usize),
+            Delivery::default(),
         );
-        let told = &mut self.told[seq as usize - 1];
-        let before = std::mem::replace(&mut told.life, self.life);
-        if before == self.life && !self.xids_mixed {
+        let delivered = &mut self.delivered[seq as usize - 1];
+        let before = std::mem::replace(&mut delivered.session, self.session);
+        if before == self.session && !self.xids_mixed {
             return Err(format!("{seq} was handed out twice"));
         }
-        if told.settled && !self.xids_mixed {
+        if delivered.settled && !self.xids_mixed {
             self.repeated += 1;
             return match self.may_repeat.contains(&seq) {
                 true => Ok(()),
@@ -93,22 +93,22 @@ impl Promises {
     }
 
     /// Checks the order, which applies only to the first delivery of each message.
-    fn first_time(&mut self, server: &Server, seq: Seq) -> Result<(), Broken> {
+    fn first_time(&mut self, server: &Server, seq: Seq) -> Result<(), Violation> {
         let row = server.row(seq);
-        self.told_of.resize(server.commits() as usize + 1, 0);
+        self.delivered_of.resize(server.commits() as usize + 1, 0);
         while self.whole_below <= server.commits()
-            && self.told_of[self.whole_below as usize] == server.ours_of(self.whole_below)
+            && self.delivered_of[self.whole_below as usize] == server.ours_of(self.whole_below)
         {
             self.whole_below += 1;
         }
-        if self.whole_below <= row.knew {
+        if self.whole_below <= row.visible_commits {
             return Err(format!(
                 "{seq} was handed out before a message of commit {}, which was visible before {seq} \
                  was enqueued",
                 self.whole_below
             ));
         }
-        self.told_of[row.commit as usize] += 1;
+        self.delivered_of[row.commit as usize] += 1;
         let transaction = row.transaction as usize;
         self.last_of
             .resize(self.last_of.len().max(transaction + 1), 0);
@@ -122,29 +122,33 @@ impl Promises {
     }
 
     pub(super) fn settle(&mut self, seq: Seq) {
-        self.told[seq as usize - 1].settled = true;
+        self.delivered[seq as usize - 1].settled = true;
     }
 
     pub(super) fn is_settled(&self, seq: Seq) -> bool {
-        self.told
+        self.delivered
             .get(seq as usize - 1)
-            .is_some_and(|told| told.settled)
+            .is_some_and(|delivered| delivered.settled)
     }
 
     /// Checks that a scan after a marker, up to the reader's position, omits exactly the unread
     /// rows.
-    pub(super) fn read_again(&self, seq: Seq, left_out: bool) -> Result<(), Broken> {
-        let told = self.told.get(seq as usize - 1).copied().unwrap_or_default();
-        let now = told.life == self.life;
+    pub(super) fn read_again(&self, seq: Seq, left_out: bool) -> Result<(), Violation> {
+        let delivered = self
+            .delivered
+            .get(seq as usize - 1)
+            .copied()
+            .unwrap_or_default();
+        let now = delivered.session == self.session;
         match left_out {
             _ if self.xids_mixed => Ok(()),
             true if now => Err(format!(
                 "{seq} was handed out, and would be lost behind a marker"
             )),
-            true if told.settled && !self.may_repeat.contains(&seq) => Err(format!(
+            true if delivered.settled && !self.may_repeat.contains(&seq) => Err(format!(
                 "{seq} was settled, and would be lost behind a marker"
             )),
-            false if !now && !told.settled => {
+            false if !now && !delivered.settled => {
                 Err(format!("{seq} is still to come, and would go out twice"))
             }
             _ => Ok(()),
@@ -152,7 +156,7 @@ impl Promises {
     }
 
     /// Checks that nothing is lost, once all transactions have ended and the reader is idle.
-    pub(super) fn at_the_end(&self, server: &Server) -> Result<(), Broken> {
+    pub(super) fn at_the_end(&self, server: &Server) -> Result<(), Violation> {
         let mut ours = server.rows(1, Seq::MAX).filter(|(_, row)| row.ours);
         match ours.find(|&(seq, _)| !self.is_settled(seq)) {
             Some((seq, _)) => Err(format!("{seq} was committed and is lost")),

@@ -28,10 +28,10 @@ use outbox_core::PageLimit;
 
 use cached::Shared;
 use faults::Fault;
-use guarantees::Broken;
+use guarantees::Violation;
 use outbox_test_servers::depth;
 use random::Random;
-use session::{Habits, Session};
+use session::{Behavior, Session};
 use table::{Cost, World};
 
 /// Steps of one seed.
@@ -48,7 +48,7 @@ const REPEATED_ONE_IN: u64 = 50;
 
 /// The totals of one or more runs.
 #[derive(Debug, Default)]
-struct Sum {
+struct Totals {
     steps: u64,
     handed_out: u64,
     /// Settled messages that came again after a crash.
@@ -59,33 +59,33 @@ struct Sum {
 
 /// Runs random writers while the reader reads, settles and crashes. Finally all transactions end,
 /// and the reader catches up.
-fn run(seed: u64, fault: Option<Fault>) -> Result<Sum, Broken> {
+fn run(seed: u64, fault: Option<Fault>) -> Result<Totals, Violation> {
     let mut world = World::new(Random::new(seed), fault);
-    let mut session = Session::new(habits(&mut world.random));
+    let mut session = Session::new(behavior(&mut world.random));
     let shares = fault.map_or(seed % 2 == 1, |fault| fault == Fault::SequenceAfterSnapshot);
     session.shared = shares.then(Shared::new);
     while world.steps < STEPS_EACH {
         if world.random.one_in(500) {
             world.writers.change(&mut world.random);
             world.others = world.random.pick(&[1, 4, 15, 60]);
-            session.habits = habits(&mut world.random);
+            session.behavior = behavior(&mut world.random);
         }
         world.others_run();
         session.act(&mut world)?;
     }
     world.others = 0;
     world.writers.end_all(&mut world.server, &mut world.random);
-    session.come_to_rest(&mut world)?;
-    Ok(Sum {
+    session.drain(&mut world)?;
+    Ok(Totals {
         steps: world.steps,
-        handed_out: world.promises.handed_out,
-        repeated: world.promises.repeated,
+        handed_out: world.guarantees.handed_out,
+        repeated: world.guarantees.repeated,
         shared: session.shared.map_or(0, |shared| shared.hits),
     })
 }
 
-fn habits(random: &mut Random) -> Habits {
-    Habits {
+fn behavior(random: &mut Random) -> Behavior {
+    Behavior {
         limit: PageLimit {
             rows: random.pick(&[1, 3, 40, 1_000, 8_192]),
             bytes: random.pick(&[1, 500, 20_000, 8 << 20]),
@@ -107,21 +107,21 @@ fn from_environment(name: &str) -> Option<u64> {
 fn every_committed_message_comes_out_once_and_in_order() {
     let steps = from_environment("OUTBOX_SIMULATION_STEPS").unwrap_or(depth(STEPS / 5, STEPS));
     let first = outbox_test_servers::seed();
-    let mut sum = Sum::default();
+    let mut totals = Totals::default();
     for seed in first.. {
         let one = run(seed, None)
-            .unwrap_or_else(|broken| panic!("{broken}\nreplay with OUTBOX_TEST_SEED={seed}"));
-        sum.steps += one.steps;
-        sum.handed_out += one.handed_out;
-        sum.repeated += one.repeated;
-        sum.shared += one.shared;
-        if sum.steps >= steps {
+            .unwrap_or_else(|violation| panic!("{violation}\nreplay with OUTBOX_TEST_SEED={seed}"));
+        totals.steps += one.steps;
+        totals.handed_out += one.handed_out;
+        totals.repeated += one.repeated;
+        totals.shared += one.shared;
+        if totals.steps >= steps {
             break;
         }
     }
-    let rare = sum.repeated < sum.handed_out / REPEATED_ONE_IN;
-    assert!(rare, "from seed {first}, too many came again: {sum:?}");
-    assert!(sum.shared > 100, "{sum:?}");
+    let rare = totals.repeated < totals.handed_out / REPEATED_ONE_IN;
+    assert!(rare, "from seed {first}, too many came again: {totals:?}");
+    assert!(totals.shared > 100, "{totals:?}");
 }
 
 #[test]
@@ -139,7 +139,7 @@ fn every_loosened_rule_is_noticed() {
 fn a_forgotten_transaction_and_a_million_rolled_back_seqs_cost_next_to_nothing() {
     let mut world = World::new(Random::new(1), None);
     world.others = 0;
-    let mut session = Session::new(Habits {
+    let mut session = Session::new(Behavior {
         limit: PageLimit::default(),
         read_ahead: usize::MAX,
         settles: 1,
@@ -161,23 +161,23 @@ fn a_forgotten_transaction_and_a_million_rolled_back_seqs_cost_next_to_nothing()
         }
     }
     let Cost {
-        stretches,
-        lates,
+        range_reads,
+        late_reads,
         read_again,
     } = world.cost;
-    assert_eq!(stretches, 10_000, "one for each page");
+    assert_eq!(range_reads, 10_000, "one for each page");
     assert!(
-        lates < stretches / 20,
-        "{lates} statements more for {stretches} pages"
+        late_reads < range_reads / 20,
+        "{late_reads} statements more for {range_reads} pages"
     );
     assert!(read_again < 100_000, "{read_again} rows were read again");
     world.server.end(forgotten, true);
-    session.come_to_rest(&mut world).expect("nothing is lost");
+    session.drain(&mut world).expect("nothing is lost");
 }
 
 fn enqueue(world: &mut World, rows: usize) -> u32 {
     let transaction = world.server.begin();
-    world.server.lock_log(transaction);
+    world.server.lock_table(transaction);
     world.server.take_xid(transaction);
     (0..rows).for_each(|_| world.server.nextval(transaction, 1, true));
     transaction

@@ -15,7 +15,7 @@ struct Transaction {
     xid: Option<u64>,
     /// The highest of its own and its savepoints'.
     last_xid: u64,
-    locks_log: bool,
+    locks_table: bool,
     prepared: bool,
     /// Its seqs, each with whether its row has survived every `rollback to`.
     seqs: Vec<(Seq, bool)>,
@@ -30,7 +30,7 @@ pub(super) struct Row {
     /// Its topic is routed to us.
     pub(super) ours: bool,
     /// How many commits were visible when it was taken.
-    pub(super) knew: u32,
+    pub(super) visible_commits: u32,
     /// The number of its commit, from 1. It is 0 for an uncommitted or rolled-back row.
     pub(super) commit: u32,
     /// Its transaction is open.
@@ -90,8 +90,8 @@ impl Server {
     }
 
     /// Takes `RowExclusiveLock` on the message table, which is the first step of an insert.
-    pub(super) fn lock_log(&mut self, id: u32) {
-        self.transaction(id).locks_log = true;
+    pub(super) fn lock_table(&mut self, id: u32) {
+        self.transaction(id).locks_table = true;
     }
 
     pub(super) fn take_xid(&mut self, id: u32) -> u64 {
@@ -131,7 +131,7 @@ impl Server {
             transaction: id,
             bytes,
             ours,
-            knew: self.commits(),
+            visible_commits: self.commits(),
             open: true,
             ..Row::default()
         });
@@ -184,7 +184,7 @@ impl Server {
     pub(super) fn holders(&self) -> Vec<u32> {
         let hides_prepared = self.fault == Some(Fault::PreparedHoldNoLock);
         let holders = self.transactions.values();
-        let holders = holders.filter(|t| t.locks_log && !(t.prepared && hides_prepared));
+        let holders = holders.filter(|t| t.locks_table && !(t.prepared && hides_prepared));
         holders
             .filter_map(|t| t.xid)
             .map(|xid| xid as u32)

@@ -7,18 +7,18 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use outbox_core::{PageLimit, Seq};
 
-use super::cached::{Shared, SharedLog};
+use super::cached::{CachedTable, Shared};
 use super::faults::Fault;
-use super::guarantees::Broken;
+use super::guarantees::Violation;
 use super::server::Visible;
 use super::table::World;
 use crate::paging::gaps::{EarlyFence, GAPS_MAX, GAPS_STORED_MAX};
-use crate::paging::reading::{Ask, Part, Reading, Stored};
+use crate::paging::reading::{PageRows, RangeQuery, Reading, Stored};
 use crate::paging::snapshot::Snapshot;
 use crate::sharing::{Reader, Tick};
 
 /// Pages in a row that may hand out nothing although messages wait.
-const BARREN_PAGES_MAX: u32 = 1;
+const EMPTY_PAGES_MAX: u32 = 1;
 
 /// The reader is idle after this many consecutive polls without work. That is one second, because a
 /// check of the gaps may be deferred.
@@ -29,7 +29,7 @@ const READ_AGAIN_SEQS: Seq = 200;
 
 /// How the reader is driven for a while.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Habits {
+pub(super) struct Behavior {
     pub(super) limit: PageLimit,
     /// Most messages and page ends that are read and not settled.
     pub(super) read_ahead: usize,
@@ -65,8 +65,8 @@ pub(super) struct Session {
     opened: Duration,
     sent: VecDeque<Sent>,
     more: bool,
-    pub(super) habits: Habits,
-    barren: u32,
+    pub(super) behavior: Behavior,
+    empty_pages: u32,
     /// The lock holders after the previous page.
     holders_before: Vec<u32>,
     pub(super) gaps_most: usize,
@@ -77,7 +77,7 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub(super) fn new(habits: Habits) -> Self {
+    pub(super) fn new(behavior: Behavior) -> Self {
         Self {
             reading: Reading::load(Stored::default()),
             stored: Stored::default(),
@@ -88,8 +88,8 @@ impl Session {
             opened: Duration::ZERO,
             sent: VecDeque::new(),
             more: true,
-            habits,
-            barren: 0,
+            behavior,
+            empty_pages: 0,
             holders_before: Vec::new(),
             gaps_most: 0,
             gaps_loaded: 0,
@@ -101,14 +101,14 @@ impl Session {
     fn open(&mut self, world: &mut World) {
         self.reading = Reading::load(self.stored.clone());
         (self.age, self.opened) = (self.stored_age, world.now);
-        (self.more, self.barren) = (true, 0);
+        (self.more, self.empty_pages) = (true, 0);
         self.gaps_loaded = self.stored.gaps.len();
         if let Some(shared) = &mut self.shared {
             shared.reader = Reader::new();
         }
         self.sent.clear();
         self.of_page.clear();
-        world.promises.begin_life(self.half_settled.clone());
+        world.guarantees.begin_session(self.half_settled.clone());
     }
 
     fn now(&self, world: &World) -> Duration {
@@ -116,12 +116,12 @@ impl Session {
     }
 
     /// Performs one action: a crash, a settlement, or a page.
-    pub(super) fn act(&mut self, world: &mut World) -> Result<(), Broken> {
+    pub(super) fn act(&mut self, world: &mut World) -> Result<(), Violation> {
         world.steps += 1;
-        if world.random.one_in(self.habits.crashes) {
+        if world.random.one_in(self.behavior.crashes) {
             self.crash(world);
-        } else if world.random.one_in(self.habits.settles)
-            || self.sent.len() >= self.habits.read_ahead
+        } else if world.random.one_in(self.behavior.settles)
+            || self.sent.len() >= self.behavior.read_ahead
         {
             let part = world.random.below(self.sent.len() + 1);
             match world.random.one_in(2) {
@@ -160,10 +160,10 @@ impl Session {
     fn convert(&mut self, world: &World) {
         let may_come = |seq: &Seq| {
             let row = world.server.row(*seq);
-            row.open || (row.commit > 0 && row.ours && !world.promises.is_settled(*seq))
+            row.open || (row.commit > 0 && row.ours && !world.guarantees.is_settled(*seq))
         };
         self.stored.gaps = ranges((1..=self.stored.cursor).filter(may_come));
-        self.stored.look = None;
+        self.stored.late_scan = None;
         let gaps = self.stored.gaps.iter();
         let mut there = gaps.flat_map(|&(lo, hi)| world.server.rows(lo, hi));
         let now = world.server.snapshot();
@@ -178,12 +178,18 @@ impl Session {
     fn copy(&mut self, world: &mut World) {
         let known = self.stored.snapshot.as_ref();
         let known = known.map(|known| Visible::read(&known.to_string()));
-        let look = self.stored.look.as_ref();
-        let look = look.map(|look| (Visible::read(&look.snapshot.to_string()), look.through));
+        let late_scan = self.stored.late_scan.as_ref();
+        let late_scan = late_scan.map(|late_scan| {
+            (
+                Visible::read(&late_scan.snapshot.to_string()),
+                late_scan.through,
+            )
+        });
         let is_new = |seq, xid| {
-            let looked = |(look, through): &(Visible, Seq)| seq <= *through && look.shows(xid);
+            let looked =
+                |(late_scan, through): &(Visible, Seq)| seq <= *through && late_scan.shows(xid);
             known.as_ref().is_none_or(|known| !known.shows(xid))
-                && !look.as_ref().is_some_and(looked)
+                && !late_scan.as_ref().is_some_and(looked)
         };
         let gaps = self.stored.gaps.iter();
         let rows = gaps.flat_map(|&(lo, hi)| world.server.rows(lo, hi));
@@ -191,18 +197,18 @@ impl Session {
             rows.filter(|&(seq, row)| is_new(seq, row.xid))
                 .map(|(seq, _)| seq),
         );
-        (self.stored.snapshot, self.stored.look) = (None, None);
+        (self.stored.snapshot, self.stored.late_scan) = (None, None);
         world.copies += 1;
         let mut first_xid = (1 << 40) * world.copies;
         if world.random.one_in(3) {
-            (first_xid, world.promises.xids_mixed) = (3, true);
+            (first_xid, world.guarantees.xids_mixed) = (3, true);
         }
         world.server.copy(first_xid);
         world.writers.forget_all();
     }
 
     /// Polls, and reads a page if there may be one.
-    pub(super) fn poll(&mut self, world: &mut World) -> Result<(), Broken> {
+    pub(super) fn poll(&mut self, world: &mut World) -> Result<(), Violation> {
         self.others_read(world);
         self.read_ahead(world);
         let last_taken = world.server.last_value();
@@ -212,19 +218,22 @@ impl Session {
         let now = self.now(world);
         let from = self.reading.position() + 1;
         let bound = last_taken.min(world.same_until(from));
-        let floor = (from - 1) / self.habits.window * self.habits.window + 1;
+        let floor = (from - 1) / self.behavior.window * self.behavior.window + 1;
         // Another session's snapshot may be older than what waits.
         let waiting = self.waits(world, bound) && self.shared.is_none();
         let shared = self.shared.as_mut();
-        let mut log = SharedLog { world, shared };
-        let page = self
-            .reading
-            .page(&mut log, (floor, bound, last_taken), self.habits.limit, now);
+        let mut table = CachedTable { world, shared };
+        let page = self.reading.page(
+            &mut table,
+            (floor, bound, last_taken),
+            self.behavior.limit,
+            now,
+        );
         let part = page
             .now_or_never()
             .expect("nothing waits")
             .map_err(|e| e.to_string())?;
-        self.is_getting_on(&part, waiting)?;
+        self.check_progress(&part, waiting)?;
         let found = self.hand_out(world, part)?;
         self.read_again(world)?;
         self.more &= found;
@@ -252,13 +261,13 @@ impl Session {
         if let Some(shared) = &mut self.shared
             && world.random.one_in(2)
         {
-            let ask = Ask {
+            let wanted = RangeQuery {
                 after: self.reading.position(),
                 bound: world.server.last_value(),
                 look_up: &self.reading.look_up(0, now),
-                limit: self.habits.limit,
+                limit: self.behavior.limit,
             };
-            let read = shared.read_ahead(world, &ask);
+            let read = shared.read_ahead(world, &wanted);
             read.now_or_never().expect("nothing waits");
         }
     }
@@ -278,24 +287,24 @@ impl Session {
         world.server.rows(behind, bound).next().is_some()
     }
 
-    fn is_getting_on(&mut self, part: &Part, waiting: bool) -> Result<(), Broken> {
-        let got_on = part.through >= part.from || !part.late.is_empty() || !waiting;
-        self.barren = if got_on { 0 } else { self.barren + 1 };
-        match self.barren > BARREN_PAGES_MAX {
-            true => Err(format!("{} pages in a row found nothing", self.barren)),
+    fn check_progress(&mut self, part: &PageRows, waiting: bool) -> Result<(), Violation> {
+        let progressed = part.through >= part.from || !part.late.is_empty() || !waiting;
+        self.empty_pages = if progressed { 0 } else { self.empty_pages + 1 };
+        match self.empty_pages > EMPTY_PAGES_MAX {
+            true => Err(format!("{} pages in a row found nothing", self.empty_pages)),
             false => Ok(()),
         }
     }
 
     /// Returns whether the page had rows or advanced the position.
-    fn hand_out(&mut self, world: &mut World, part: Part) -> Result<bool, Broken> {
+    fn hand_out(&mut self, world: &mut World, part: PageRows) -> Result<bool, Violation> {
         let late = part.late.iter().filter(|row| row.message.is_some());
         let mut sent: Vec<Sent> = late.map(|row| Sent::Late(row.seq)).collect();
         let messages = part
             .messages
             .iter()
             .map(|message| Sent::Message(message.seq));
-        match world.has(Fault::LateBehindNewer) {
+        match world.has(Fault::LateAfterNewer) {
             true => drop(sent.splice(0..0, messages)),
             false => sent.extend(messages),
         }
@@ -306,7 +315,7 @@ impl Session {
         }
         for sent in &sent {
             if let Sent::Late(seq) | Sent::Message(seq) = sent {
-                world.promises.hand_out(&world.server, *seq)?;
+                world.guarantees.hand_out(&world.server, *seq)?;
             }
         }
         self.sent.extend(sent);
@@ -317,26 +326,23 @@ impl Session {
     }
 
     /// Checks what the scan after a marker would return for a random range that was already read.
-    fn read_again(&self, world: &mut World) -> Result<(), Broken> {
+    fn read_again(&self, world: &mut World) -> Result<(), Violation> {
         world.others_run();
         let lo = 1 + world.random.below(self.reading.position() as usize + 1) as Seq;
         let hi = self.reading.position().min(lo + READ_AGAIN_SEQS);
-        let Some(to_come) = self.reading.to_come((lo, hi)) else {
+        let Some(unread) = self.reading.unread((lo, hi)) else {
             return Ok(());
         };
-        let since = to_come.since.map(|since| Visible::read(&since.to_string()));
+        let since = unread.since.map(|since| Visible::read(&since.to_string()));
         for (seq, row) in world.server.rows(lo, hi).filter(|(_, row)| row.ours) {
-            let in_gap = to_come
-                .gaps
-                .iter()
-                .any(|gap| (gap.0..=gap.1).contains(&seq));
+            let in_gap = unread.gaps.iter().any(|gap| (gap.0..=gap.1).contains(&seq));
             let shown = since.as_ref().is_some_and(|since| since.shows(row.xid));
             let left_out = match world.fault {
                 Some(Fault::MarkersReadAll) => false,
                 Some(Fault::MarkersSkipGaps) => in_gap,
                 _ => in_gap && !shown,
             };
-            world.promises.read_again(seq, left_out)?;
+            world.guarantees.read_again(seq, left_out)?;
         }
         Ok(())
     }
@@ -390,8 +396,8 @@ impl Session {
         if let (true, Some(seen)) = (world.has(Fault::StoredSnapshotTooNew), &world.last_seen) {
             stored.snapshot = seen.text().parse().ok();
         }
-        if world.has(Fault::LookForgotten) {
-            stored.look = None;
+        if world.has(Fault::LateScanNotStored) {
+            stored.late_scan = None;
         }
         let mut through = world.server.last_value();
         let transaction = world.server.begin();
@@ -400,17 +406,17 @@ impl Session {
         if world.has(Fault::EarlyFenceCoversLaterSeqs) {
             through = world.server.last_value();
         }
-        if world.random.one_in(self.habits.crashes) {
+        if world.random.one_in(self.behavior.crashes) {
             world.server.end(transaction, false);
             return self.crash(world);
         }
         world.server.end(transaction, true);
         settled
             .into_iter()
-            .for_each(|seq| world.promises.settle(seq));
+            .for_each(|seq| world.guarantees.settle(seq));
         (self.stored, self.stored_age) = (stored, self.reading.gaps(self.now(world)).1);
         (self.half_settled, self.of_page) = (half_settled, of_page);
-        if world.random.one_in(self.habits.crashes) {
+        if world.random.one_in(self.behavior.crashes) {
             return self.crash(world);
         }
         self.reading
@@ -425,8 +431,8 @@ impl Session {
     }
 
     /// Reads and settles until nothing is left to do. All writers must have ended.
-    pub(super) fn come_to_rest(&mut self, world: &mut World) -> Result<(), Broken> {
-        (self.habits.limit, self.habits.crashes) = (PageLimit::default(), usize::MAX);
+    pub(super) fn drain(&mut self, world: &mut World) -> Result<(), Violation> {
+        (self.behavior.limit, self.behavior.crashes) = (PageLimit::default(), usize::MAX);
         let mut idle = 0;
         for _ in 0..100_000 {
             self.poll(world)?;
@@ -442,24 +448,24 @@ impl Session {
                 idle + 1
             };
             if idle > IDLE_POLLS {
-                return self.is_at_rest(world);
+                return self.check_drained(world);
             }
         }
         Err(format!("the reader never comes to rest: {self:?}"))
     }
 
-    fn is_at_rest(&self, world: &World) -> Result<(), Broken> {
+    fn check_drained(&self, world: &World) -> Result<(), Violation> {
         if self.reading.position() != world.server.last_value() || self.reading.has_gaps() {
             return Err(format!("the reader rests too early: {self:?}"));
         }
         if !self.stored.gaps.is_empty() {
             return Err(format!("gaps stay in the store: {:?}", self.stored.gaps));
         }
-        world.promises.at_the_end(&world.server)
+        world.guarantees.at_the_end(&world.server)
     }
 
     /// Checks that merging bounds the number of gaps.
-    fn check_memory(&mut self, now: Duration) -> Result<(), Broken> {
+    fn check_memory(&mut self, now: Duration) -> Result<(), Violation> {
         let gaps = self.reading.gaps(now).0 as usize;
         self.gaps_most = self.gaps_most.max(gaps);
         match gaps > GAPS_MAX.max(self.gaps_loaded) {

@@ -8,11 +8,13 @@ use bytes::Bytes;
 use outbox_core::{PageLimit, Pending, Seq, StoreError};
 
 use super::faults::Fault;
-use super::guarantees::Promises;
+use super::guarantees::Guarantees;
 use super::random::Random;
 use super::server::{Row, Server, Visible};
 use super::writers::Writers;
-use crate::paging::reading::{self, Ask, Found, LateAsk, LateFound, LateRow, Log};
+use crate::paging::reading::{
+    self, LateQuery, LateResult, LateRow, MessageTable, RangeQuery, RangeResult,
+};
 use crate::paging::snapshot::Snapshot;
 
 /// Largest payload of the simulation.
@@ -23,8 +25,8 @@ static PAYLOAD: [u8; PAYLOAD_MAX] = [0; PAYLOAD_MAX];
 /// What reading cost.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Cost {
-    pub(super) stretches: u64,
-    pub(super) lates: u64,
+    pub(super) range_reads: u64,
+    pub(super) late_reads: u64,
     /// The rows that the statements for late rows have scanned.
     pub(super) read_again: u64,
 }
@@ -35,7 +37,7 @@ pub(super) struct World {
     pub(super) random: Random,
     pub(super) server: Server,
     pub(super) writers: Writers,
-    pub(super) promises: Promises,
+    pub(super) guarantees: Guarantees,
     pub(super) now: Duration,
     pub(super) steps: u64,
     /// The most steps that writers take between two statements of the reader.
@@ -58,7 +60,7 @@ impl World {
         Self {
             server: Server::new(first_xid, fault),
             writers: Writers::new(&mut random, fault),
-            promises: Promises::default(),
+            guarantees: Guarantees::default(),
             now: Duration::ZERO,
             steps: 0,
             others: 1,
@@ -135,31 +137,34 @@ impl World {
     }
 }
 
-impl Log for World {
-    async fn stretch(&mut self, ask: &Ask<'_>) -> Result<Found, StoreError> {
+impl MessageTable for World {
+    async fn read_range(&mut self, wanted: &RangeQuery<'_>) -> Result<RangeResult, StoreError> {
         self.others_run();
-        self.cost.stretches += 1;
-        let mut looked_up = self.look_up(ask.look_up, ask.limit);
+        self.cost.range_reads += 1;
+        let mut looked_up = self.look_up(wanted.look_up, wanted.limit);
         if self.has(Fault::TwoSnapshots) {
             self.others_run();
-        } else if ask.look_up.is_empty() {
+        } else if wanted.look_up.is_empty() {
             looked_up = Some(Vec::new());
         }
         let seen = self.server.snapshot();
-        let lengths = self.server.rows(ask.after + 1, ask.bound).map(length);
-        let cut = cut(ask.limit, ask.bound - ask.after, lengths);
-        let mut found = Found {
+        let lengths = self.server.rows(wanted.after + 1, wanted.bound).map(length);
+        let cut = cut(wanted.limit, wanted.bound - wanted.after, lengths);
+        let mut found = RangeResult {
             snapshot: snapshot(&seen),
             insert_lsn: self.server.commits().into(),
             flush_lsn: self.server.flushed.into(),
             looked_up,
             messages: Vec::new(),
             missing: Vec::new(),
-            last: ask.after,
+            last: wanted.after,
             cut: cut.is_some(),
             foreign: Default::default(),
         };
-        for (seq, row) in self.server.rows(ask.after + 1, cut.unwrap_or(ask.bound)) {
+        for (seq, row) in self
+            .server
+            .rows(wanted.after + 1, cut.unwrap_or(wanted.bound))
+        {
             if seq > found.last + 1 {
                 found.missing.push((found.last + 1, seq - 1));
             }
@@ -170,12 +175,12 @@ impl Log for World {
         Ok(found)
     }
 
-    async fn late(&mut self, ask: &LateAsk<'_>) -> Result<LateFound, StoreError> {
+    async fn late(&mut self, wanted: &LateQuery<'_>) -> Result<LateResult, StoreError> {
         self.others_run();
-        self.cost.lates += 1;
-        let hi = ask.hi.min(self.same_until(ask.lo));
-        let since = ask.since.map(|since| Visible::read(&since.to_string()));
-        let until = Visible::read(&ask.until.to_string());
+        self.cost.late_reads += 1;
+        let hi = wanted.hi.min(self.same_until(wanted.lo));
+        let since = wanted.since.map(|since| Visible::read(&since.to_string()));
+        let until = Visible::read(&wanted.until.to_string());
         let read = Cell::new(0);
         let is_new = |&(_, row): &(Seq, &Row)| {
             read.set(read.get() + 1);
@@ -184,15 +189,15 @@ impl Log for World {
                     && (until.shows(row.xid) || self.has(Fault::UntilIgnored))
             })
         };
-        let rows = || self.server.rows(ask.lo, hi).filter(is_new);
-        let cut = cut(ask.limit, hi - ask.lo + 1, rows().map(length));
+        let rows = || self.server.rows(wanted.lo, hi).filter(is_new);
+        let cut = cut(wanted.limit, hi - wanted.lo + 1, rows().map(length));
         let rows_read = read.take();
         let within = rows().take_while(|(seq, _)| cut.is_none_or(|cut| *seq <= cut));
-        let found = LateFound {
+        let found = LateResult {
             rows: within.map(|(seq, row)| self.late_row(seq, row)).collect(),
             cut: match self.has(Fault::RestOfLateRowsSkipped) {
                 true => None,
-                false => cut.or((hi < ask.hi).then_some(hi)),
+                false => cut.or((hi < wanted.hi).then_some(hi)),
             },
         };
         self.cost.read_again += rows_read.max(read.get());

@@ -10,7 +10,7 @@ use super::server::Server;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Traffic {
     /// The most transactions that are active at a time.
-    at_work: usize,
+    active: usize,
     /// One in this many steps begins transactions.
     begins: usize,
     /// How many transactions begin in that step.
@@ -31,7 +31,7 @@ pub(super) struct Traffic {
 }
 
 const SHORT: Traffic = Traffic {
-    at_work: 12,
+    active: 12,
     begins: 5,
     together: 1,
     rows: &[1, 1, 1, 2, 5],
@@ -46,7 +46,7 @@ const SHORT: Traffic = Traffic {
 
 /// Every second row is rolled back to a savepoint, and leaves a gap.
 const SAVEPOINTS: Traffic = Traffic {
-    at_work: 8,
+    active: 8,
     rows: &[1, 600],
     batch: 3,
     savepoints: 90,
@@ -56,7 +56,7 @@ const SAVEPOINTS: Traffic = Traffic {
 
 /// Pauses alternate with bursts, while a transaction in another database holds back `xmin`.
 const BURSTS: Traffic = Traffic {
-    at_work: 5,
+    active: 5,
     begins: 40,
     together: 5,
     rows: &[1, 60],
@@ -69,21 +69,21 @@ const TRAFFIC: [Traffic; 8] = [
     SAVEPOINTS,
     BURSTS,
     Traffic {
-        at_work: 60,
+        active: 60,
         begins: 3,
         payload: 1_000,
         ..SHORT
     },
     // Nearly all transactions roll back, while a few stay open.
     Traffic {
-        at_work: 4,
+        active: 4,
         begins: 3,
         roll_back: 95,
         rests: 500,
         ..SHORT
     },
     Traffic {
-        at_work: 8,
+        active: 8,
         roll_back: 50,
         rests: 40,
         tick: Duration::from_millis(3),
@@ -91,14 +91,14 @@ const TRAFFIC: [Traffic; 8] = [
     },
     // Bulk loads: one alone, and many at once.
     Traffic {
-        at_work: 2,
+        active: 2,
         begins: 50,
         rows: &[3_000],
         batch: 20,
         ..SHORT
     },
     Traffic {
-        at_work: 40,
+        active: 40,
         begins: 3,
         rows: &[1, 30, 300],
         batch: 12,
@@ -143,7 +143,7 @@ pub(super) struct Writers {
     kinds: [Traffic; 2],
     traffic: Traffic,
     rest_max: usize,
-    at_work: Vec<Writer>,
+    active: Vec<Writer>,
     /// Idle transactions, each with the step at which it resumes.
     resting: Vec<(usize, Writer)>,
     steps: usize,
@@ -162,7 +162,7 @@ impl Writers {
             kinds,
             traffic: kinds[0],
             rest_max: random.pick(&RESTS),
-            at_work: Vec::new(),
+            active: Vec::new(),
             resting: Vec::new(),
             steps: 0,
             fault,
@@ -181,23 +181,23 @@ impl Writers {
             .iter()
             .position(|(until, _)| *until <= self.steps)
         {
-            self.at_work.push(self.resting.swap_remove(place).1);
+            self.active.push(self.resting.swap_remove(place).1);
         }
         let mut tick = self.traffic.tick;
-        if random.one_in(self.traffic.begins) && self.at_work.len() < self.traffic.at_work {
+        if random.one_in(self.traffic.begins) && self.active.len() < self.traffic.active {
             (0..self.traffic.together).for_each(|_| self.begin(server, random));
-        } else if self.at_work.is_empty() {
+        } else if self.active.is_empty() {
             tick = IDLE_TICK;
         } else {
-            let place = random.below(self.at_work.len());
-            self.go_on(place, server, random);
+            let place = random.below(self.active.len());
+            self.advance(place, server, random);
         }
         Duration::from_nanos(random.below(tick.as_nanos() as usize) as u64)
     }
 
     fn begin(&mut self, server: &mut Server, random: &mut Random) {
         let elsewhere = random.percent(self.traffic.elsewhere);
-        self.at_work.push(Writer {
+        self.active.push(Writer {
             transaction: server.begin(),
             next: if elsewhere {
                 Next::TakeXid
@@ -210,12 +210,12 @@ impl Writers {
         });
     }
 
-    fn go_on(&mut self, place: usize, server: &mut Server, random: &mut Random) {
-        let writer = &mut self.at_work[place];
+    fn advance(&mut self, place: usize, server: &mut Server, random: &mut Random) {
+        let writer = &mut self.active[place];
         let id = writer.transaction;
         match writer.next {
             Next::LockLog => {
-                server.lock_log(id);
+                server.lock_table(id);
                 if self.fault == Some(Fault::SeqBeforeXid) {
                     server.nextval(id, 1, true);
                 }
@@ -245,12 +245,12 @@ impl Writers {
                         server.prepare(id);
                     }
                     let until = self.steps + random.below(self.rest_max);
-                    self.resting.push((until, self.at_work.swap_remove(place)));
+                    self.resting.push((until, self.active.swap_remove(place)));
                 }
             }
             Next::End => {
                 server.end(id, writer.commits);
-                self.at_work.swap_remove(place);
+                self.active.swap_remove(place);
             }
         }
     }
@@ -259,7 +259,7 @@ impl Writers {
     /// stay open.
     pub(super) fn end_all(&mut self, server: &mut Server, random: &mut Random) {
         let resting = self.resting.drain(..).map(|(_, writer)| writer);
-        let all: Vec<Writer> = self.at_work.drain(..).chain(resting).collect();
+        let all: Vec<Writer> = self.active.drain(..).chain(resting).collect();
         let foreign_ones_stay = random.one_in(2);
         for writer in all {
             if !(writer.elsewhere && foreign_ones_stay) {
@@ -270,7 +270,7 @@ impl Writers {
 
     /// Drops all writers, because they stay on the old cluster.
     pub(super) fn forget_all(&mut self) {
-        self.at_work.clear();
+        self.active.clear();
         self.resting.clear();
     }
 }

@@ -25,7 +25,7 @@ use crate::switch::Switch;
 const DATABASE: &str = "postgres";
 
 /// Below the 60 s after which the relay abandons a call, which would also resume delivery.
-const PATIENCE: Duration = Duration::from_secs(45);
+const TIMEOUT: Duration = Duration::from_secs(45);
 
 const CURSOR: &str = "select coalesce(max(cursor), 0) from outbox.progress";
 
@@ -42,7 +42,7 @@ async fn number(server: &Server, sql: &'static str) -> i64 {
 
 async fn becomes(server: &Server, sql: &'static str, holds: impl Fn(i64) -> bool) {
     let holds = async || Ok(holds(number(server, sql).await));
-    until(sql, PATIENCE, holds).await.expect("in time");
+    until(sql, TIMEOUT, holds).await.expect("in time");
 }
 
 /// Enqueues a message on `server` and waits until a relay has settled it there.
@@ -136,7 +136,7 @@ async fn delivery_resumes_when_the_old_primary_becomes_read_only_before_the_name
         assert_eq!(error.class(), outbox_core::Class::Outage, "{error}");
         Ok(error.to_string().contains("read-only"))
     };
-    let fenced = until("a heartbeat fails", PATIENCE, fenced).await;
+    let fenced = until("a heartbeat fails", TIMEOUT, fenced).await;
     fenced.expect("in time");
     cluster.fail_over().await;
     delivers(&cluster.new).await;
@@ -161,7 +161,7 @@ async fn store_and_inbox_leave_a_standby_once_the_name_leads_to_the_primary() {
 
     switch.turn(&primary.url(DATABASE));
     let both = async || Ok(accept().await.is_ok() && store.declare(&declared).await.is_ok());
-    let written = until("both write", PATIENCE, both).await;
+    let written = until("both write", TIMEOUT, both).await;
     written.expect("in time");
 }
 
@@ -182,7 +182,7 @@ async fn heartbeats_that_wait_for_a_synchronous_standby_leave_no_backends_behind
     run(&server, "select pg_reload_conf()").await;
     let waiting = "select count(*) from pg_stat_activity where wait_event = 'SyncRep'";
     let hangs = async || Ok(beat().await.is_err() && number(&server, waiting).await > 0);
-    let hangs = until("a heartbeat hangs", PATIENCE, hangs).await;
+    let hangs = until("a heartbeat hangs", TIMEOUT, hangs).await;
     hangs.expect("in time");
     for _ in 0..20 {
         beat().await.expect_err("no standby confirms it");
@@ -191,6 +191,6 @@ async fn heartbeats_that_wait_for_a_synchronous_standby_leave_no_backends_behind
 
     run(&server, "alter system reset synchronous_standby_names").await;
     run(&server, "select pg_reload_conf()").await;
-    let beat = timeout(PATIENCE, store.beat("relay")).await;
+    let beat = timeout(TIMEOUT, store.beat("relay")).await;
     beat.expect("in time").expect("beat");
 }

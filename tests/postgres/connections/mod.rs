@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 use crate::stage::{Stage, connect};
 use crate::switch::Switch;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Longer than the store lets both ends of a connection wait for each other.
 const LONG_STATEMENT: Duration = Duration::from_secs(6);
@@ -31,7 +31,7 @@ const LISTENERS: &str = "select count(*) from pg_stat_activity \
 
 async fn becomes(stage: &Stage, count: &'static str, expected: i64) {
     let holds = async || Ok(stage.number(count).await == expected);
-    until(count, PATIENCE, holds).await.expect("in time");
+    until(count, TIMEOUT, holds).await.expect("in time");
 }
 
 #[tokio::test]
@@ -99,7 +99,7 @@ async fn an_abandoned_statement_that_waits_for_a_lock_is_cancelled() {
         beat = stage.store.beat("blocked") => panic!("the row is locked: {beat:?}"),
         () = becomes(&stage, BLOCKED, 1) => {}
     }
-    let beat = timeout(PATIENCE, stage.store.beat("free")).await;
+    let beat = timeout(TIMEOUT, stage.store.beat("free")).await;
     beat.expect("the connection is free").expect("beat");
     assert_eq!(stage.number(BLOCKED).await, 0);
 }
@@ -125,7 +125,7 @@ async fn silent_connections_are_replaced_and_their_backends_terminated() {
     assert!(stage.number(left).await >= 2);
     switch.silence();
 
-    let beat = timeout(PATIENCE, store.beat("second")).await;
+    let beat = timeout(TIMEOUT, store.beat("second")).await;
     beat.expect("in time").expect("a new connection");
     stage.enqueue(messages("t", 1)).await;
     read(&mut *session, 1).await;
@@ -168,11 +168,7 @@ async fn a_large_page_on_a_slow_link_is_not_taken_for_a_dead_server() {
 #[tokio::test]
 async fn a_listener_whose_connection_is_terminated_listens_again() {
     let stage = Stage::new().await;
-    let rung = async || {
-        timeout(PATIENCE, stage.store.rung())
-            .await
-            .expect("in time")
-    };
+    let rung = async || timeout(TIMEOUT, stage.store.rung()).await.expect("in time");
     rung().await.expect("listen");
     stage
         .run(

@@ -144,7 +144,7 @@ async fn thousands_of_rollbacks_behind_a_forgotten_transaction_reverse_no_pair()
 }
 
 #[tokio::test]
-async fn transactions_that_stay_prepared_break_no_order_and_hold_up_nobody_else() {
+async fn transactions_that_stay_prepared_neither_reorder_nor_delay_other_messages() {
     let stage = Stage::new().await;
     let mut reader = Reader::new(&stage).await;
     let mut writer = connect(&stage).await;

@@ -7,7 +7,7 @@ use sqlx::{PgConnection, Row};
 
 use super::{bad, count, duration, ok};
 use crate::error::OrStoreError;
-use crate::schema::admin_db::Desk;
+use crate::schema::admin_db::AdminDb;
 use crate::schema::identity::Identity;
 use crate::sql::{
     ADMIN_UNROUTED, DOCTOR_DEAD_TUPLES, DOCTOR_GAPS, DOCTOR_HORIZON, DOCTOR_KEYS, DOCTOR_PROGRESS,
@@ -50,7 +50,7 @@ impl Holder {
             .map_or(self.age > HORIZON_AGE_MAX, |s| s > TRANSACTION_AGE_MAX)
     }
 
-    fn cure(&self) -> &'static str {
+    fn hint(&self) -> &'static str {
         match self.kind.as_str() {
             "session" => "end the session if it is not needed: select pg_terminate_backend(pid)",
             "prepared transaction" => {
@@ -72,8 +72,11 @@ impl fmt::Display for Holder {
 }
 
 /// An old snapshot does not stop delivery, but it bloats every table that is updated.
-pub(super) async fn horizon(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<Finding, StoreError> {
-    let rows = desk
+pub(super) async fn horizon(
+    db: &AdminDb<'_>,
+    tx: &mut PgConnection,
+) -> Result<Finding, StoreError> {
+    let rows = db
         .query(DOCTOR_HORIZON)
         .fetch_all(tx)
         .await
@@ -99,7 +102,7 @@ fn held(holders: &[Holder]) -> Finding {
             "the xmin horizon is held by {old}: vacuum cannot remove rows that became dead \
                  since then"
         );
-        return bad(Severity::Warning, check, text, old.cure());
+        return bad(Severity::Warning, check, text, old.hint());
     }
     let young: Vec<String> = holders.iter().map(Holder::to_string).collect();
     let oldest = match young.is_empty() {
@@ -116,10 +119,10 @@ fn held(holders: &[Holder]) -> Finding {
 }
 
 pub(super) async fn dead_tuples(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
 ) -> Result<Finding, StoreError> {
-    let row = desk
+    let row = db
         .query(DOCTOR_DEAD_TUPLES)
         .fetch_optional(tx)
         .await
@@ -138,15 +141,15 @@ pub(super) async fn dead_tuples(
             text,
             format!(
                 "run `vacuum (verbose) {}.{table}`. If it removes no rows, see the xmin_held check",
-                desk.quoted()
+                db.quoted()
             ),
         ),
         _ => ok("dead_tuples", text),
     })
 }
 
-pub(super) async fn gaps(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<Finding, StoreError> {
-    let row = desk
+pub(super) async fn gaps(db: &AdminDb<'_>, tx: &mut PgConnection) -> Result<Finding, StoreError> {
+    let row = db
         .query(DOCTOR_GAPS)
         .fetch_one(tx)
         .await
@@ -173,8 +176,8 @@ pub(super) async fn gaps(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<Findi
     ))
 }
 
-pub(super) async fn keys(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<Finding, StoreError> {
-    let row = desk
+pub(super) async fn keys(db: &AdminDb<'_>, tx: &mut PgConnection) -> Result<Finding, StoreError> {
+    let row = db
         .query(DOCTOR_KEYS)
         .bind(DEAD_CHECKED)
         .fetch_one(tx)
@@ -206,10 +209,10 @@ pub(super) async fn keys(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<Findi
 }
 
 pub(super) async fn unrouted(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
 ) -> Result<Finding, StoreError> {
-    let rows = desk
+    let rows = db
         .query(ADMIN_UNROUTED)
         .fetch_all(tx)
         .await
@@ -235,11 +238,11 @@ pub(super) async fn unrouted(
 
 /// Finds a copy, a sequence that went back, and messages that were committed below a cursor.
 pub(super) async fn progress(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
 ) -> Result<Finding, StoreError> {
-    let identity = Identity::read(&mut *tx, desk.statements).await?;
-    if let Err(problem) = identity.find(desk.place) {
+    let identity = Identity::read(&mut *tx, db.statements).await?;
+    if let Err(problem) = identity.find(db.address) {
         return Ok(bad(
             Severity::Error,
             "progress",
@@ -247,7 +250,7 @@ pub(super) async fn progress(
             "to make this store the authoritative one, run `outbox adopt`",
         ));
     }
-    let rows = desk
+    let rows = db
         .query(DOCTOR_PROGRESS)
         .fetch_all(&mut *tx)
         .await
@@ -270,7 +273,7 @@ pub(super) async fn progress(
             )));
         }
     }
-    let row = desk.query(DOCTOR_SKIPPED).bind(SKIPPED_DEPTH).fetch_one(tx);
+    let row = db.query(DOCTOR_SKIPPED).bind(SKIPPED_DEPTH).fetch_one(tx);
     let row = row.await.or_store(CONTEXT)?;
     if let Some(first) = row.try_get::<Option<Seq>, _>(1).or_store(CONTEXT)? {
         let skipped: i64 = row.try_get(0).or_store(CONTEXT)?;
@@ -308,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_holds_the_horizon_too_long_is_named_with_how_to_end_it() {
+    fn old_horizon_holder_is_named_with_how_to_end_it() {
         let young = holder("session", 5, Some(599.0));
         for (old, words, cure) in [
             (

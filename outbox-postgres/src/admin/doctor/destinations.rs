@@ -6,7 +6,7 @@ use sqlx::PgConnection;
 
 use super::{bad, count, duration, ok};
 use crate::admin::operate::served;
-use crate::schema::admin_db::Desk;
+use crate::schema::admin_db::AdminDb;
 
 /// Relays hand a destination over within seconds.
 const IDLE_SECONDS_MAX: f64 = 60.0;
@@ -15,11 +15,11 @@ const IDLE_SECONDS_MAX: f64 = 60.0;
 const PAUSE_SECONDS_MAX: f64 = 86_400.0;
 
 pub(super) async fn destinations(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
 ) -> Result<Finding, StoreError> {
     let check = "destinations";
-    let all = served(desk, tx).await?;
+    let all = served(db, tx).await?;
     let idle = |seconds_max: f64, paused: bool| {
         let wanted = all.iter().filter(move |d| d.paused == paused);
         let idle = wanted.filter_map(|d| Some((d, d.idle_seconds?)));

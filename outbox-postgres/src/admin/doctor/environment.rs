@@ -5,23 +5,23 @@ use sqlx::{PgConnection, Row};
 
 use super::{bad, ok};
 use crate::error::OrStoreError;
-use crate::schema::admin_db::Desk;
+use crate::schema::admin_db::AdminDb;
 use crate::sql::{DOCTOR_ENCODING, DOCTOR_REPLICATION};
 
 const CONTEXT: &str = "examine the database";
 
 pub(super) async fn environment(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
 ) -> Result<[Finding; 4], StoreError> {
-    let row = desk.query(DOCTOR_REPLICATION).fetch_one(&mut *tx).await;
+    let row = db.query(DOCTOR_REPLICATION).fetch_one(&mut *tx).await;
     let row = row.or_store(CONTEXT)?;
     let names = |at: usize| row.try_get::<Vec<String>, _>(at).or_store(CONTEXT);
-    let name = desk.query(DOCTOR_ENCODING).fetch_one(tx).await;
+    let name = db.query(DOCTOR_ENCODING).fetch_one(tx).await;
     let name: String = name.and_then(|row| row.try_get(0)).or_store(CONTEXT)?;
     Ok([
         replica_identity(&names(0)?),
-        publications(desk, &names(1)?),
+        publications(db, &names(1)?),
         subscriptions(&names(2)?),
         encoding(&name),
     ])
@@ -45,7 +45,7 @@ fn replica_identity(tables: &[String]) -> Finding {
     bad(Severity::Error, check, text, cure)
 }
 
-fn publications(desk: &Desk<'_>, names: &[String]) -> Finding {
+fn publications(db: &AdminDb<'_>, names: &[String]) -> Finding {
     let check = "publications";
     if names.is_empty() {
         return ok(check, "no publication is affected by new partitions");
@@ -64,7 +64,7 @@ fn publications(desk: &Desk<'_>, names: &[String]) -> Finding {
          run `set outbox.discard_unsent = on; truncate {}.message` (and truncate the other \
          published partitioned tables) and \
          `alter subscription NAME refresh publication`, which copies them again",
-        desk.quoted()
+        db.quoted()
     );
     bad(Severity::Warning, check, text, cure)
 }

@@ -5,7 +5,7 @@ use sqlx::{PgConnection, Row};
 
 use super::{bad, count, ok};
 use crate::error::OrStoreError;
-use crate::schema::admin_db::Desk;
+use crate::schema::admin_db::AdminDb;
 use crate::sql::{ADMIN_LAST_SEQ, DOCTOR_PARTITIONS, DOCTOR_SEQUENCE, MAINTAIN_DEFAULT_ROWS};
 
 const CONTEXT: &str = "examine the message table";
@@ -19,10 +19,10 @@ const DEFAULT_ROWS_COUNTED: i64 = 1_000_000;
 /// Anything but CACHE 1, INCREMENT 1, NO CYCLE, GENERATED ALWAYS loses messages: a cached value
 /// commits below a cursor that has passed it.
 pub(super) async fn sequence(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
 ) -> Result<Finding, StoreError> {
-    let row = desk
+    let row = db
         .query(DOCTOR_SEQUENCE)
         .fetch_one(tx)
         .await
@@ -52,22 +52,22 @@ pub(super) async fn sequence(
         format!(
             "alter table {}.message alter column seq set generated always set increment by 1 set \
              cache 1 set no cycle",
-            desk.quoted()
+            db.quoted()
         ),
     ))
 }
 
 pub(super) async fn partitions(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
 ) -> Result<Vec<Finding>, StoreError> {
-    let row = desk
+    let row = db
         .query(ADMIN_LAST_SEQ)
         .fetch_one(&mut *tx)
         .await
         .or_store(CONTEXT)?;
     let last_seq: Seq = row.try_get(0).or_store(CONTEXT)?;
-    let row = desk
+    let row = db
         .query(DOCTOR_PARTITIONS)
         .bind(last_seq)
         .fetch_one(tx)
@@ -78,12 +78,12 @@ pub(super) async fn partitions(
     let all: i64 = row.try_get(2).or_store(CONTEXT)?;
     let detaching: Option<String> = row.try_get(3).or_store(CONTEXT)?;
     Ok(vec![
-        half_detached(desk, detaching),
+        half_detached(db, detaching),
         partitions_ahead(ahead, end, all, last_seq),
     ])
 }
 
-fn half_detached(desk: &Desk<'_>, names: Option<String>) -> Finding {
+fn half_detached(db: &AdminDb<'_>, names: Option<String>) -> Finding {
     let check = "partitions_detaching";
     match names {
         None => ok(check, "no partition is half detached"),
@@ -97,7 +97,7 @@ fn half_detached(desk: &Desk<'_>, names: Option<String>) -> Finding {
             format!(
                 "run `alter table {0}.message detach partition {0}.… finalize`, then attach the \
                  partition again",
-                desk.quoted()
+                db.quoted()
             ),
         ),
     }
@@ -116,10 +116,10 @@ fn partitions_ahead(ahead: i64, end: Seq, all: i64, last_seq: Seq) -> Finding {
 }
 
 pub(super) async fn default_partition(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
 ) -> Result<Finding, StoreError> {
-    let row = desk
+    let row = db
         .query(MAINTAIN_DEFAULT_ROWS)
         .fetch_one(tx)
         .await

@@ -21,55 +21,55 @@ use outbox_core::store_rules::timers_finding;
 use outbox_core::{Finding, Severity, StoreError};
 
 use super::status;
-use crate::schema::admin_db::Desk;
-use crate::schema::role::{READER, Takes};
+use crate::schema::admin_db::AdminDb;
+use crate::schema::role::{NeedsRole, READER};
 use crate::schema::version;
 
 /// If one of these checks fails, the data cannot be checked.
-const STOPPERS: [&str; 2] = ["schema", "recovery"];
+const PREREQUISITES: [&str; 2] = ["schema", "recovery"];
 
 /// Runs every check. Without a usable schema only those of the server run.
-pub(crate) async fn doctor(desk: &Desk<'_>) -> Result<Vec<Finding>, StoreError> {
-    let mut tx = desk.begin_anywhere().await?;
-    let checked = version::check(desk, &mut tx).await;
+pub(crate) async fn doctor(db: &AdminDb<'_>) -> Result<Vec<Finding>, StoreError> {
+    let mut tx = db.begin_unchecked().await?;
+    let checked = version::check(db, &mut tx).await;
     if checked.is_err() {
         // A denied statement has aborted the transaction.
         drop(tx);
-        tx = desk.begin_anywhere().await?;
+        tx = db.begin_unchecked().await?;
     }
-    let schema = schema(checked.takes(READER, desk.pool))?;
+    let schema = schema(checked.needs_role(READER, db.pool))?;
     let mut findings = vec![schema];
-    findings.extend(server::server(desk, &mut tx).await?);
+    findings.extend(server::server(db, &mut tx).await?);
     // Without the schema there is no data to check, and a standby cannot report its identity.
-    let stops = |f: &Finding| f.severity == Severity::Error && STOPPERS.contains(&&*f.check);
+    let stops = |f: &Finding| f.severity == Severity::Error && PREREQUISITES.contains(&&*f.check);
     if findings.iter().any(stops) {
         return Ok(findings);
     }
-    if let Some(replaced) = tampering::replaced(desk, &mut tx).await? {
+    if let Some(replaced) = tampering::replaced(db, &mut tx).await? {
         findings.push(replaced);
         return Ok(findings);
     }
-    findings.push(tampering::structure(desk, &mut tx).await?);
-    findings.push(standbys::standbys(desk, &mut tx).await?);
-    findings.extend(privileges::rights(desk, &mut tx).await?);
-    findings.extend(environment::environment(desk, &mut tx).await?);
-    findings.push(message_table::sequence(desk, &mut tx).await?);
-    findings.extend(message_table::partitions(desk, &mut tx).await?);
-    findings.extend(unsent::unsent(desk, &mut tx).await?);
-    findings.push(message_table::default_partition(desk, &mut tx).await?);
-    findings.push(data::horizon(desk, &mut tx).await?);
-    findings.push(data::dead_tuples(desk, &mut tx).await?);
-    findings.push(data::gaps(desk, &mut tx).await?);
-    findings.extend(crate::enqueue::capture::findings(desk, &mut tx).await?);
-    findings.push(data::keys(desk, &mut tx).await?);
-    findings.push(data::unrouted(desk, &mut tx).await?);
+    findings.push(tampering::structure(db, &mut tx).await?);
+    findings.push(standbys::standbys(db, &mut tx).await?);
+    findings.extend(privileges::check(db, &mut tx).await?);
+    findings.extend(environment::environment(db, &mut tx).await?);
+    findings.push(message_table::sequence(db, &mut tx).await?);
+    findings.extend(message_table::partitions(db, &mut tx).await?);
+    findings.extend(unsent::unsent(db, &mut tx).await?);
+    findings.push(message_table::default_partition(db, &mut tx).await?);
+    findings.push(data::horizon(db, &mut tx).await?);
+    findings.push(data::dead_tuples(db, &mut tx).await?);
+    findings.push(data::gaps(db, &mut tx).await?);
+    findings.extend(crate::enqueue::capture::findings(db, &mut tx).await?);
+    findings.push(data::keys(db, &mut tx).await?);
+    findings.push(data::unrouted(db, &mut tx).await?);
     findings.push(timers_finding(
-        &crate::admin::timers::summary(desk, &mut tx).await?,
+        &crate::admin::timers::summary(db, &mut tx).await?,
     ));
-    findings.push(destinations::destinations(desk, &mut tx).await?);
-    findings.push(data::progress(desk, &mut tx).await?);
-    findings.push(tampering::records(desk, &mut tx).await?);
-    findings.extend(status::bounded(desk, &mut tx).await?.findings());
+    findings.push(destinations::destinations(db, &mut tx).await?);
+    findings.push(data::progress(db, &mut tx).await?);
+    findings.push(tampering::records(db, &mut tx).await?);
+    findings.extend(status::bounded(db, &mut tx).await?.findings());
     Ok(findings)
 }
 

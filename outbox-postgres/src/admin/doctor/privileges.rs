@@ -10,38 +10,38 @@ use sqlx::{PgConnection, Row};
 
 use super::{bad, ok};
 use crate::error::OrStoreError;
-use crate::schema::admin_db::Desk;
+use crate::schema::admin_db::AdminDb;
 use crate::sql::DOCTOR_ROLES;
 
 /// The settings of the relay's role: fail instead of hiding rows, and use custom plans.
 const RELAY_SETTINGS: [&str; 2] = ["row_security = off", "plan_cache_mode = force_custom_plan"];
 
 /// The result of `doctor_roles.sql`.
-struct Rights {
+struct Privileges {
     /// Roles that do not exist.
     missing: Vec<String>,
     /// Functions that run as a role other than the tables' owner.
-    taken: Vec<String>,
+    foreign_definers: Vec<String>,
     /// The tables' owner, quoted if necessary.
-    keeper: String,
+    table_owner: String,
     /// Functions that `PUBLIC` may execute.
     open: Vec<String>,
     /// Tables with row-level security.
-    hiding: Vec<String>,
+    row_secured: Vec<String>,
     /// The relay's role has its settings.
     settings: bool,
     /// The schema's owner, quoted if necessary.
     owner: String,
 }
 
-impl Rights {
+impl Privileges {
     fn from_row(row: &PgRow) -> sqlx::Result<Self> {
         Ok(Self {
             missing: row.try_get("missing")?,
-            taken: row.try_get("taken")?,
-            keeper: row.try_get("keeper")?,
+            foreign_definers: row.try_get("taken")?,
+            table_owner: row.try_get("keeper")?,
             open: row.try_get("open")?,
-            hiding: row.try_get("hiding")?,
+            row_secured: row.try_get("hiding")?,
             settings: row.try_get("settings")?,
             owner: row.try_get("schema_owner")?,
         })
@@ -49,7 +49,7 @@ impl Rights {
 
     /// Returns the hint to run `outbox migrate` as the schema's owner, after any SQL that must
     /// precede it.
-    fn cure(&self) -> String {
+    fn hint(&self) -> String {
         let create = self.missing.iter();
         let mut sql: Vec<String> = create
             .map(|role| format!("create role {role} nologin"))
@@ -65,22 +65,22 @@ impl Rights {
     }
 }
 
-pub(super) async fn rights(
-    desk: &Desk<'_>,
+pub(super) async fn check(
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
 ) -> Result<Vec<Finding>, StoreError> {
     let context = "examine the roles";
-    let row = desk.query(DOCTOR_ROLES).fetch_one(tx).await;
-    let found = Rights::from_row(&row.or_store(context)?).or_store(context)?;
+    let row = db.query(DOCTOR_ROLES).fetch_one(tx).await;
+    let found = Privileges::from_row(&row.or_store(context)?).or_store(context)?;
     Ok(vec![
         roles(&found),
         row_security(&found),
         relay_settings(&found),
-        function_rights(&found),
+        function_privileges(&found),
     ])
 }
 
-fn roles(found: &Rights) -> Finding {
+fn roles(found: &Privileges) -> Finding {
     match found.missing.as_slice() {
         [] => ok("roles", "all outbox roles exist"),
         missing => bad(
@@ -91,13 +91,13 @@ fn roles(found: &Rights) -> Finding {
                  the outbox's tables",
                 missing.join(", ")
             ),
-            found.cure(),
+            found.hint(),
         ),
     }
 }
 
-fn row_security(found: &Rights) -> Finding {
-    let tables = found.hiding.as_slice();
+fn row_security(found: &Privileges) -> Finding {
+    let tables = found.row_secured.as_slice();
     match tables {
         [] => ok("row_security", "no table has row-level security"),
         tables => bad(
@@ -115,7 +115,7 @@ fn row_security(found: &Rights) -> Finding {
     }
 }
 
-fn relay_settings(found: &Rights) -> Finding {
+fn relay_settings(found: &Privileges) -> Finding {
     match found.settings {
         // The check `roles` has the warning, and its hint includes these settings.
         _ if found.missing.iter().any(|role| role == "outbox_relay") => ok(
@@ -133,29 +133,31 @@ fn relay_settings(found: &Rights) -> Finding {
                 "the role outbox_relay lacks {}",
                 RELAY_SETTINGS.join(" or ")
             ),
-            found.cure(),
+            found.hint(),
         ),
     }
 }
 
-fn function_rights(found: &Rights) -> Finding {
+fn function_privileges(found: &Privileges) -> Finding {
     let check = "function_rights";
-    let keeper = &found.keeper;
-    match (found.open.as_slice(), found.taken.as_slice()) {
+    let table_owner = &found.table_owner;
+    match (found.open.as_slice(), found.foreign_definers.as_slice()) {
         ([], []) => ok(
             check,
-            format!("the functions run with the privileges of {keeper}, the owner of the tables"),
+            format!(
+                "the functions run with the privileges of {table_owner}, the owner of the tables"
+            ),
         ),
-        ([], taken) => bad(
+        ([], foreign_definers) => bad(
             Severity::Warning,
             check,
             format!(
-                "{} run with the privileges of a role other than {keeper}, the owner of the \
+                "{} run with the privileges of a role other than {table_owner}, the owner of the \
                  tables. That owner's triggers on the tables would gain those privileges",
-                taken.join(", ")
+                foreign_definers.join(", ")
             ),
-            statements(taken, |function| {
-                format!("alter function {function} owner to {keeper}")
+            statements(foreign_definers, |function| {
+                format!("alter function {function} owner to {table_owner}")
             }),
         ),
         (open, _) => bad(
@@ -180,20 +182,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cure_asks_a_superuser_only_for_what_the_owner_cannot_do() {
-        let mut found = Rights {
+    fn hint_needs_a_superuser_only_for_what_the_owner_cannot_do() {
+        let mut found = Privileges {
             missing: Vec::new(),
-            taken: Vec::new(),
-            keeper: "shop".to_owned(),
+            foreign_definers: Vec::new(),
+            table_owner: "shop".to_owned(),
             open: Vec::new(),
-            hiding: Vec::new(),
+            row_secured: Vec::new(),
             settings: true,
             owner: "shop".to_owned(),
         };
-        assert_eq!(found.cure(), "run `outbox migrate` as shop");
+        assert_eq!(found.hint(), "run `outbox migrate` as shop");
         found.missing = vec!["outbox_reader".to_owned()];
         assert_eq!(
-            found.cure(),
+            found.hint(),
             "as a superuser, run `create role outbox_reader nologin`, then run `outbox migrate` \
              as shop"
         );

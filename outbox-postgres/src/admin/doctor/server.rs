@@ -6,7 +6,7 @@ use sqlx::{PgConnection, Row};
 
 use super::{bad, ok};
 use crate::error::OrStoreError;
-use crate::schema::admin_db::Desk;
+use crate::schema::admin_db::AdminDb;
 use crate::sql::{DOCTOR_SERVER, DOCTOR_VACUUM_OFF};
 
 const CONTEXT: &str = "examine the server";
@@ -22,18 +22,18 @@ const VERSION_END: i32 = 190_000;
 const CLOCK_SKEW_MAX: TimeDelta = TimeDelta::seconds(2);
 
 pub(super) async fn server(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
 ) -> Result<Vec<Finding>, StoreError> {
     let before = Utc::now();
-    let row = desk
+    let row = db
         .query(DOCTOR_SERVER)
         .fetch_one(&mut *tx)
         .await
         .or_store(CONTEXT)?;
     let after = Utc::now();
     let flag = |at: usize| row.try_get::<bool, _>(at).or_store(CONTEXT);
-    let switched_off = desk.query(DOCTOR_VACUUM_OFF).fetch_optional(tx).await;
+    let switched_off = db.query(DOCTOR_VACUUM_OFF).fetch_optional(tx).await;
     // The schema may be missing; that is another check's finding.
     let switched_off: Option<String> = match switched_off {
         Ok(Some(row)) => row.try_get(0).or_store(CONTEXT)?,
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_durable_is_told_apart_by_what_it_costs() {
+    fn durability_settings_are_rated_by_what_they_can_lose() {
         for (fsync, full_pages, synchronous, severity) in [
             (true, true, true, Severity::Ok),
             (false, true, true, Severity::Error),

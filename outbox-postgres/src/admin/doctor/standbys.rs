@@ -5,18 +5,18 @@ use sqlx::PgConnection;
 
 use super::{bad, ok};
 use crate::connect::standbys::{Replication, Standbys};
-use crate::schema::admin_db::Desk;
+use crate::schema::admin_db::AdminDb;
 
 const CHECK: &str = "standbys";
 
 pub(super) async fn standbys(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
 ) -> Result<Finding, StoreError> {
-    let Some(wanted) = desk.standbys else {
-        return Ok(suggest(&Replication::read(tx, desk.statements).await?));
+    let Some(wanted) = db.standbys else {
+        return Ok(suggest(&Replication::read(tx, db.statements).await?));
     };
-    let replication = match Standbys::check(tx, desk.statements).await {
+    let replication = match Standbys::check(tx, db.statements).await {
         Err(StoreError::Refused { problem, cure }) => {
             return Ok(bad(Severity::Error, CHECK, problem, cure));
         }

@@ -5,7 +5,7 @@ use sqlx::{PgConnection, Row};
 
 use super::{bad, ok};
 use crate::error::OrStoreError;
-use crate::schema::admin_db::Desk;
+use crate::schema::admin_db::AdminDb;
 use crate::schema::preconditions;
 use crate::sql::{DOCTOR_RECORDS, DOCTOR_STRUCTURE};
 
@@ -35,19 +35,19 @@ const FLAWS: [(&str, Severity, &str); 3] = [
 
 /// Returns an error if a table was replaced. The other checks would then read the wrong one.
 pub(super) async fn replaced(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
 ) -> Result<Option<Finding>, StoreError> {
-    let is_linked = preconditions::is_linked(tx, desk.statements).await?;
+    let is_linked = preconditions::is_linked(tx, db.statements).await?;
     let (text, hint) = (preconditions::UNLINKED, preconditions::RELINK);
     Ok((!is_linked).then(|| bad(Severity::Error, "structure", text, hint)))
 }
 
 pub(super) async fn structure(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
 ) -> Result<Finding, StoreError> {
-    let rows = desk.query(DOCTOR_STRUCTURE).fetch_all(tx).await;
+    let rows = db.query(DOCTOR_STRUCTURE).fetch_all(tx).await;
     let rows = rows.or_store(CONTEXT)?;
     for (kind, severity, text) in FLAWS {
         let found = rows.iter().filter(|row| row.get::<&str, _>(0) == kind);
@@ -64,8 +64,11 @@ pub(super) async fn structure(
     Ok(ok("structure", text))
 }
 
-pub(super) async fn records(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<Finding, StoreError> {
-    let row = desk.query(DOCTOR_RECORDS).bind(RECORDS_CHECKED);
+pub(super) async fn records(
+    db: &AdminDb<'_>,
+    tx: &mut PgConnection,
+) -> Result<Finding, StoreError> {
+    let row = db.query(DOCTOR_RECORDS).bind(RECORDS_CHECKED);
     let row = row.fetch_one(tx).await.or_store(CONTEXT)?;
     let name = |at: usize| row.try_get::<Option<&str>, _>(at).or_store(CONTEXT);
     let restore = || "run `outbox adopt`, which restores it. No messages are lost".to_owned();
@@ -85,7 +88,7 @@ pub(super) async fn records(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<Fi
             format!(
                 "restart a relay that has it in its configuration, which resumes at its cursor. \
                  If it is no longer needed, delete its rows from {0}.progress_0 and {0}.progress_1",
-                desk.quoted()
+                db.quoted()
             ),
         )
     } else if let Some(table) = name(3)? {

@@ -6,23 +6,23 @@ use sqlx::{PgConnection, Row};
 
 use super::{bad, ok};
 use crate::error::OrStoreError;
-use crate::schema::admin_db::Desk;
+use crate::schema::admin_db::AdminDb;
 use crate::sql::DOCTOR_UNSENT;
 
 const CONTEXT: &str = "examine the partitions";
 
 pub(super) async fn unsent(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
 ) -> Result<[Finding; 3], StoreError> {
-    let row = desk.query(DOCTOR_UNSENT).fetch_one(tx).await;
+    let row = db.query(DOCTOR_UNSENT).fetch_one(tx).await;
     let row = row.or_store(CONTEXT)?;
     let unguarded: Vec<String> = row.try_get(1).or_store(CONTEXT)?;
     let missing: Vec<String> = row.try_get(2).or_store(CONTEXT)?;
     Ok([
         protection(row.try_get(0).or_store(CONTEXT)?, &unguarded),
-        partitions_missing(desk, &missing),
-        inbox_index(desk, row.try_get(3).or_store(CONTEXT)?),
+        partitions_missing(db, &missing),
+        inbox_index(db, row.try_get(3).or_store(CONTEXT)?),
     ])
 }
 
@@ -38,7 +38,7 @@ fn protection(is_wanted: bool, unguarded: &[String]) -> Finding {
     bad(Severity::Warning, "protection", text, hint)
 }
 
-fn partitions_missing(desk: &Desk<'_>, missing: &[String]) -> Finding {
+fn partitions_missing(db: &AdminDb<'_>, missing: &[String]) -> Finding {
     let check = "partitions_missing";
     if missing.is_empty() {
         return ok(check, "no partition was removed before it was read");
@@ -52,14 +52,14 @@ fn partitions_missing(desk: &Desk<'_>, missing: &[String]) -> Finding {
         "if you have the rows, run `insert into {}.message overriding system value select * from \
          THE_TABLE`, and `outbox resend` for their time. Then run `outbox adopt`, which ends this \
          report",
-        desk.quoted()
+        db.quoted()
     );
     bad(Severity::Error, check, text, hint)
 }
 
 /// The migration leaves out the index of a large inbox. Pruning works without it, so that passes.
-fn inbox_index(desk: &Desk<'_>, is_valid: Option<bool>) -> Finding {
-    let (check, schema) = ("inbox_index", desk.quoted());
+fn inbox_index(db: &AdminDb<'_>, is_valid: Option<bool>) -> Finding {
+    let (check, schema) = ("inbox_index", db.quoted());
     match is_valid {
         Some(true) => ok(check, "the inbox is indexed for pruning"),
         Some(false) => bad(

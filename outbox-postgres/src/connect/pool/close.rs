@@ -11,9 +11,9 @@ use super::Pool;
 use crate::connect::pooler;
 
 /// Ends the pool when dropped, so that a cancelled [`Pool::close`] leaves no task behind either.
-struct Ending<'a>(&'a Pool);
+struct CloseGuard<'a>(&'a Pool);
 
-impl Drop for Ending<'_> {
+impl Drop for CloseGuard<'_> {
     fn drop(&mut self) {
         let shared = &self.0.0;
         shared.heartbeat_slot.close();
@@ -27,7 +27,7 @@ impl Pool {
     /// Waits for the calls in progress and for a running check, then closes every connection, and
     /// those that a pooler has opened for them. Later calls fail.
     pub(crate) async fn close(&self) {
-        let ending = Ending(self);
+        let ending = CloseGuard(self);
         let _permits = (
             self.0.shared_slots.acquire_many(self.0.shared).await,
             self.0.heartbeat_slot.acquire().await,

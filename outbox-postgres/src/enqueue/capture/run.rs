@@ -18,7 +18,7 @@ use crate::connect::lock_wait::{LockWait, is_lock_timeout};
 use crate::connect::pool::Loan;
 use crate::error::{OrStoreError, store_error};
 use crate::handle::PostgresStore;
-use crate::schema::version::refuse_strangers;
+use crate::schema::version::reject_untrusted_objects;
 
 const CAPTURING: &str = "capture the table";
 
@@ -87,7 +87,7 @@ async fn try_install(
     options: &Options,
 ) -> Result<Report, Error> {
     let schema = store.schema();
-    let mut tx = store.desk().begin_anywhere().await?;
+    let mut tx = store.admin_db().begin_unchecked().await?;
     let mut table = Table::read(&mut tx, table).await?;
     if let Some(obstacle) = table.obstacle.take() {
         return Err(obstacle);
@@ -170,19 +170,19 @@ async fn slow_scan(
 /// [`Error::Store`] if the login does not own the table, or the table stays locked for 60 s.
 pub async fn remove(store: &PostgresStore, name: &str, dry_run: bool) -> Result<Report, Error> {
     let schema = store.schema();
-    let mut tx = store.desk().begin_anywhere().await?;
+    let mut tx = store.admin_db().begin_unchecked().await?;
     // A trigger that fails the service's inserts must be removable without the outbox.
     let may_record = match definer(&mut tx, schema, None).await {
         Err(StoreError::Schema { .. }) => false,
         login => login?.may_enqueue,
     };
     if may_record {
-        refuse_strangers(schema, &mut *tx).await?;
+        reject_untrusted_objects(schema, &mut *tx).await?;
     }
     let table = match Table::read(&mut tx, name).await {
         Err(Error::NoSuchTable(_)) if may_record => {
             drop(tx);
-            tx = store.desk().begin_anywhere().await?;
+            tx = store.admin_db().begin_unchecked().await?;
             None
         }
         table => Some(table?),
@@ -291,7 +291,7 @@ async fn check_privileges(
             format!("connect as {owner:?}, or pass --trust-owner {owner:?}"),
         ));
     }
-    Ok(refuse_strangers(schema, tx).await?)
+    Ok(reject_untrusted_objects(schema, tx).await?)
 }
 
 /// Has the server check the SQL now. PL/pgSQL would check it only at the service's next insert.

@@ -7,7 +7,7 @@ use super::table::Table;
 use crate::error::OrStoreError;
 
 /// A column for each of [`WARNINGS`]: the names that it is about, or NULL.
-const TRAPS: &str = "
+const CAUSES: &str = "
 with tree as (select $1::oid as oid union select relid::oid from pg_partition_tree($1::oid))
 select (select string_agg(distinct s.subname::text, ', ')
           from pg_subscription_rel r join pg_subscription s on s.oid = r.srsubid
@@ -37,7 +37,7 @@ const WARNINGS: [&str; 4] = [
 
 /// Returns the warnings about `table`.
 pub(super) async fn read(tx: &mut PgConnection, table: &Table) -> Result<Vec<String>, Error> {
-    let query = sqlx::query(TRAPS).persistent(false).bind(table.oid);
+    let query = sqlx::query(CAUSES).persistent(false).bind(table.oid);
     let row = query.fetch_one(tx).await;
     let row = row.or_store("read the table's definition")?;
     let warning =

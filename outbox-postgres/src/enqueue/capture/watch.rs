@@ -10,8 +10,8 @@ use super::dialect::{derives_ids, of_row};
 use super::script::{FORMAT, format_of};
 use crate::error::OrStoreError;
 use crate::handle::PostgresStore;
-use crate::schema::admin_db::Desk;
-use crate::schema::role::{READER, Takes};
+use crate::schema::admin_db::AdminDb;
+use crate::schema::role::{NeedsRole, READER};
 use crate::schema::version;
 
 const LISTING: &str = "list the captured tables";
@@ -45,19 +45,19 @@ select format('%I.%I', w.table_schema, w.table_name) as name, w.moved_to, p.pros
 /// # Errors
 /// If the schema is not at this binary's version, or the login has no role in the outbox.
 pub async fn list(store: &PostgresStore) -> Result<Vec<Captured>, StoreError> {
-    let desk = store.desk();
-    let mut tx = desk.begin_anywhere().await?;
-    version::refuse_strangers(desk.schema, &mut *tx).await?;
-    super::run::definer(&mut tx, desk.schema, None).await?;
-    read(&mut tx, desk.schema).await.takes(READER, desk.pool)
+    let db = store.admin_db();
+    let mut tx = db.begin_unchecked().await?;
+    version::reject_untrusted_objects(db.schema, &mut *tx).await?;
+    super::run::definer(&mut tx, db.schema, None).await?;
+    read(&mut tx, db.schema).await.needs_role(READER, db.pool)
 }
 
 /// Returns the findings of the check `capture`.
 pub(crate) async fn findings(
-    desk: &Desk<'_>,
+    db: &AdminDb<'_>,
     tx: &mut PgConnection,
 ) -> Result<Vec<Finding>, StoreError> {
-    Ok(capture::findings(&read(tx, desk.schema).await?))
+    Ok(capture::findings(&read(tx, db.schema).await?))
 }
 
 async fn read(tx: &mut PgConnection, schema: &str) -> Result<Vec<Captured>, StoreError> {

@@ -13,7 +13,7 @@ use crate::connect::server_settings::BEGIN;
 use crate::error::OrStoreError;
 use crate::handle::PostgresStore;
 use crate::schema::identity::Identity;
-use crate::schema::role::{RELAY, Takes};
+use crate::schema::role::{NeedsRole, RELAY};
 use crate::sql::{TIMER_FIRE, TIMER_HELD, TIMER_LOCK, TIMER_NEXT, TIMER_WAIT};
 
 const DOING: &str = "fire timers";
@@ -26,7 +26,7 @@ const TIMEOUTS: &str =
 pub(crate) async fn fire(store: &PostgresStore) -> Result<FiredTimers, StoreError> {
     let mut loan = store.pool().borrow_for_session().await?;
     let next_in = loan.watch().call(next_in(store, &mut loan)).await;
-    let next_in = loan.finish(next_in.takes(RELAY, store.pool())).await?;
+    let next_in = loan.finish(next_in.needs_role(RELAY, store.pool())).await?;
     if next_in != Some(Duration::ZERO) {
         return Ok(FiredTimers::new(0, 0, next_in));
     }
@@ -35,7 +35,7 @@ pub(crate) async fn fire(store: &PostgresStore) -> Result<FiredTimers, StoreErro
         .begin_with(&format!("{BEGIN}; {TIMEOUTS}"))
         .await?;
     let fired = tx.watch().call(fire_batch(store, &mut tx)).await;
-    tx.finish(fired.takes(RELAY, store.pool())).await
+    tx.finish(fired.needs_role(RELAY, store.pool())).await
 }
 
 /// Lists the overdue timers, each with the transaction that holds it.
@@ -49,7 +49,7 @@ pub(crate) async fn held(store: &PostgresStore) -> Result<Vec<HeldTimer>, StoreE
         timers.or_store(DOING)
     };
     let timers = watch.call(list).await;
-    loan.finish(timers.takes(RELAY, store.pool())).await
+    loan.finish(timers.needs_role(RELAY, store.pool())).await
 }
 
 /// Waits for one timer, and then fires a batch. A batch does not skip this transaction's own locks.
@@ -70,7 +70,7 @@ pub(crate) async fn fire_held(
         }
     };
     let fired = watch.call(fire).await;
-    tx.finish(fired.takes(RELAY, store.pool())).await
+    tx.finish(fired.needs_role(RELAY, store.pool())).await
 }
 
 async fn next_in(
@@ -94,7 +94,7 @@ async fn fire_batch(
     // A restore may have loaded the timers, and not yet the messages or the sequence.
     if let Err(problem) = Identity::read(tx, store.statements())
         .await?
-        .find(store.place())
+        .find(store.address())
     {
         return Err(StoreError::Refused {
             problem: format!("timers do not fire, because {problem}"),

@@ -26,7 +26,7 @@ const OLDER: &str =
 
 const PRUNED: &str = "select up_to from {schema}.inbox_pruned where consumer = $1";
 
-const NOTES_PRUNED: &str =
+const RECORDS_PRUNING: &str =
     "select 1 where pg_catalog.to_regclass('{schema_in_text}.inbox_pruned') is not null";
 
 const APPLIED: &str = "select message_id, accepted_at from {schema}.inbox
@@ -36,7 +36,7 @@ const AMONG: &str = "select message_id, accepted_at from {schema}.inbox
       where consumer = $1 and message_id = any ($2)";
 
 /// The tables on which the role needs `select`.
-const LOOKED_AT: [&str; 3] = ["inbox", "inbox_dead", "inbox_pruned"];
+const TABLES: [&str; 3] = ["inbox", "inbox_dead", "inbox_pruned"];
 
 impl PostgresInbox {
     /// Returns the consumers that have applied or dead-lettered a message, sorted by name. Like the
@@ -46,7 +46,7 @@ impl PostgresInbox {
     /// # Errors
     /// If the database returns an error.
     pub async fn consumers(&self) -> Result<Vec<String>, InboxError> {
-        let rows = self.look(self.statement(CONSUMERS)).await?;
+        let rows = self.admin_rows(self.statement(CONSUMERS)).await?;
         let names = rows.iter().map(|row| row.try_get(0));
         names.collect::<sqlx::Result<_>>().map_err(failed)
     }
@@ -61,7 +61,7 @@ impl PostgresInbox {
         time: DateTime<Utc>,
     ) -> Result<bool, InboxError> {
         let older = self.statement(OLDER).bind(consumer.to_owned()).bind(time);
-        let rows = self.look(older).await?;
+        let rows = self.admin_rows(older).await?;
         let found = rows.first().map(|row| row.try_get(0)).transpose();
         Ok(found.map_err(failed)?.unwrap_or(false))
     }
@@ -73,11 +73,11 @@ impl PostgresInbox {
     /// # Errors
     /// If the database returns an error.
     pub async fn pruned_up_to(&self, consumer: &str) -> Result<Option<DateTime<Utc>>, InboxError> {
-        let there = self.look(self.statement(NOTES_PRUNED)).await?;
+        let there = self.admin_rows(self.statement(RECORDS_PRUNING)).await?;
         if there.is_empty() {
             return Ok(None);
         }
-        let rows = self.look(self.statement(PRUNED).bind(consumer.to_owned()));
+        let rows = self.admin_rows(self.statement(PRUNED).bind(consumer.to_owned()));
         let rows = rows.await?;
         let up_to = rows.first().map(|row| row.try_get(0)).transpose();
         up_to.map_err(failed)
@@ -97,7 +97,7 @@ impl PostgresInbox {
     ) -> Result<Vec<Sighting>, InboxError> {
         let applied = self.statement(APPLIED).bind(consumer.to_owned());
         let applied = applied.bind(since).bind(after).bind(i64::from(limit));
-        let rows = self.look(applied).await?;
+        let rows = self.admin_rows(applied).await?;
         let applied = rows.iter().map(sighting);
         applied.collect::<sqlx::Result<_>>().map_err(failed)
     }
@@ -108,7 +108,7 @@ impl PostgresInbox {
         ids: &[Uuid],
     ) -> Result<Vec<Sighting>, InboxError> {
         let among = self.statement(AMONG).bind(consumer.to_owned());
-        let rows = self.look(among.bind(ids.to_vec())).await?;
+        let rows = self.admin_rows(among.bind(ids.to_vec())).await?;
         let applied = rows.iter().map(sighting);
         applied.collect::<sqlx::Result<_>>().map_err(failed)
     }
@@ -117,12 +117,12 @@ impl PostgresInbox {
         sqlx::query(AssertSqlSafe(in_schema(sql, self.schema()))).persistent(false)
     }
 
-    async fn look(
+    async fn admin_rows(
         &self,
         query: Query<'static, Postgres, PgArguments>,
     ) -> Result<Vec<PgRow>, InboxError> {
-        let rows = query.fetch_all(&mut *self.begin_looking().await?).await;
-        rows.map_err(|error| self.denied(error, "select", &LOOKED_AT))
+        let rows = query.fetch_all(&mut *self.begin_admin().await?).await;
+        rows.map_err(|error| self.denied(error, "select", &TABLES))
     }
 }
 

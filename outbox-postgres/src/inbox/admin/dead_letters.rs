@@ -11,7 +11,7 @@ use super::{NoPrivilege, NoSchema};
 use crate::connect::server_settings::BEGIN;
 use crate::inbox::pool::OwnTx;
 use crate::inbox::{PostgresInbox, code, failed};
-use crate::schema::version::refuse_strangers;
+use crate::schema::version::reject_untrusted_objects;
 
 /// Omits the records' contents, on which readers have no privilege.
 const LIST: &str = r#"select id, consumer, message_id, topic, "partition", "offset", attempts::bigint,
@@ -39,7 +39,7 @@ const FORGOTTEN: &str = "select distinct f.message_id from {schema}.inbox_final 
       order by f.message_id limit $3";
 
 /// The tables on which the role needs privileges.
-const LOOKED_AT: [&str; 2] = ["inbox", "inbox_dead"];
+const TABLES: [&str; 2] = ["inbox", "inbox_dead"];
 
 const REMOVE: &str = "delete from {schema}.inbox_dead where id = $1 returning consumer, message_id";
 
@@ -52,7 +52,7 @@ impl PostgresInbox {
     /// Returns the consumers that have dead letters or deferred messages.
     pub(crate) async fn count_failures(&self) -> Result<Vec<ConsumerFailures>, InboxError> {
         let query = sqlx::query_as(AssertSqlSafe(in_schema(FAILURES, self.schema())));
-        let mut tx = self.begin_looking().await?;
+        let mut tx = self.begin_admin().await?;
         let rows = query.persistent(false).fetch_all(&mut *tx).await;
         drop(tx);
         let rows: Vec<(String, i64, i64, Option<i64>)> = match rows {
@@ -110,9 +110,9 @@ impl PostgresInbox {
             .bind(filter.after)
             .bind(filter.applied_since)
             .bind(i64::from(filter.limit))
-            .fetch_all(&mut *self.begin_looking().await?)
+            .fetch_all(&mut *self.begin_admin().await?)
             .await
-            .map_err(|error| self.denied(error, "select", &LOOKED_AT))?;
+            .map_err(|error| self.denied(error, "select", &TABLES))?;
         rows.iter().map(letter).collect()
     }
 
@@ -126,9 +126,9 @@ impl PostgresInbox {
             .persistent(false)
             .bind(consumer)
             .bind(id)
-            .fetch_all(&mut *self.begin_looking().await?)
+            .fetch_all(&mut *self.begin_admin().await?)
             .await
-            .map_err(|error| self.denied(error, "select", &LOOKED_AT))?;
+            .map_err(|error| self.denied(error, "select", &TABLES))?;
         rows.iter().map(letter).collect()
     }
 
@@ -143,7 +143,7 @@ impl PostgresInbox {
             .bind(consumer)
             .bind(after)
             .bind(i64::from(limit))
-            .fetch_all(&mut *self.begin_looking().await?)
+            .fetch_all(&mut *self.begin_admin().await?)
             .await
             .map_err(|error| self.denied(error, "select", &["inbox_final"]))
     }
@@ -159,9 +159,9 @@ impl PostgresInbox {
         let row = sqlx::query(AssertSqlSafe(in_schema(SHOW, self.schema())))
             .persistent(false)
             .bind(id)
-            .fetch_optional(&mut *self.begin_looking().await?)
+            .fetch_optional(&mut *self.begin_admin().await?)
             .await
-            .map_err(|error| self.denied(error, "select", &LOOKED_AT))?;
+            .map_err(|error| self.denied(error, "select", &TABLES))?;
         row.map(|row| {
             Ok(DeadLetterContent {
                 letter: letter(&row)?,
@@ -180,14 +180,14 @@ impl PostgresInbox {
     /// # Errors
     /// If the database returns an error.
     pub async fn remove_dead_letter(&self, id: i64) -> Result<bool, InboxError> {
-        let mut tx = self.begin_looking().await?;
+        let mut tx = self.begin_admin().await?;
         let removed: Option<(String, Option<uuid::Uuid>)> =
             sqlx::query_as(AssertSqlSafe(in_schema(REMOVE, self.schema())))
                 .persistent(false)
                 .bind(id)
                 .fetch_optional(&mut *tx)
                 .await
-                .map_err(|error| self.denied(error, "select, delete", &LOOKED_AT))?;
+                .map_err(|error| self.denied(error, "select, delete", &TABLES))?;
         tx.commit().await.map_err(failed)?;
         if let Some((consumer, Some(message))) = &removed {
             self.release_key(consumer, *message).await?;
@@ -197,9 +197,9 @@ impl PostgresInbox {
 
     /// Begins a transaction, and checks that no untrusted role has put code into the schema,
     /// because an operator may be a superuser.
-    pub(crate) async fn begin_looking(&self) -> Result<OwnTx, InboxError> {
+    pub(crate) async fn begin_admin(&self) -> Result<OwnTx, InboxError> {
         let mut tx = self.begin_own(BEGIN).await?;
-        let own = refuse_strangers(self.schema(), &mut *tx).await;
+        let own = reject_untrusted_objects(self.schema(), &mut *tx).await;
         own.map_err(|error| match error {
             // The consumer's inbox creates this schema, not `outbox migrate`.
             StoreError::Schema { .. } => {
@@ -212,7 +212,12 @@ impl PostgresInbox {
 
     /// Converts `error`, with a hint to grant `privileges` on `tables` if access was denied. The
     /// inbox belongs to the consumer, so none of the outbox's roles may read its records' contents.
-    pub(crate) fn denied(&self, error: sqlx::Error, rights: &str, tables: &[&str]) -> InboxError {
+    pub(crate) fn denied(
+        &self,
+        error: sqlx::Error,
+        privileges: &str,
+        tables: &[&str],
+    ) -> InboxError {
         let code = error.as_database_error().and_then(|e| e.code());
         if code.as_deref() != Some("42501") {
             return failed(error);
@@ -228,7 +233,7 @@ impl PostgresInbox {
         let error = error.as_database_error().map_or("", |e| e.message());
         let text = format!(
             "{error}: only the consumer's role has access to its inbox by default. Hint: as the \
-             schema's owner, run `grant usage on schema {schema} to {login}; grant {rights} on \
+             schema's owner, run `grant usage on schema {schema} to {login}; grant {privileges} on \
              {tables} to {login}`"
         );
         InboxError::Other(NoPrivilege(text).into())

@@ -49,7 +49,7 @@ pub(crate) async fn erase(
     selection: &InboxSelection<'_>,
     dry_run: bool,
 ) -> Result<Erasure, InboxError> {
-    let mut tx = inbox.begin_looking().await?;
+    let mut tx = inbox.begin_admin().await?;
     let tables = ["inbox_dead", "inbox_deferred", "inbox_final"];
     let denied = |error| inbox.denied(error, "select, insert, delete", &tables);
     let erasure = run(&mut tx, inbox.schema(), selection, dry_run).await;

@@ -83,7 +83,7 @@ impl InboxAdmin for PostgresInbox {
     }
 
     async fn consumer_health(&self) -> Result<Vec<ConsumerHealth>, InboxAdminError> {
-        self.troubled().await.map_err(classify)
+        self.read_health().await.map_err(classify)
     }
 
     async fn failures(&self) -> Result<Vec<ConsumerFailures>, InboxAdminError> {

@@ -30,7 +30,7 @@ fn is_uncallable(error: &sqlx::Error) -> bool {
 impl PostgresInbox {
     pub(crate) async fn read_queues(&self) -> Result<Vec<ConsumerQueue>, InboxError> {
         let query = sqlx::query(AssertSqlSafe(in_schema(QUEUES, self.schema())));
-        let mut tx = self.begin_looking().await?;
+        let mut tx = self.begin_admin().await?;
         let rows = match query.persistent(false).fetch_all(&mut *tx).await {
             Err(error) if is_uncallable(&error) => Vec::new(),
             rows => rows.map_err(failed)?,
@@ -44,14 +44,14 @@ impl PostgresInbox {
         consumer: &str,
         ids: &[Uuid],
     ) -> Result<Vec<Uuid>, InboxError> {
-        let rights = "select (consumer, message_id, blocked)";
+        let privileges = "select (consumer, message_id, blocked)";
         sqlx::query_scalar(AssertSqlSafe(in_schema(QUEUED, self.schema())))
             .persistent(false)
             .bind(consumer)
             .bind(ids)
-            .fetch_all(&mut *self.begin_looking().await?)
+            .fetch_all(&mut *self.begin_admin().await?)
             .await
-            .map_err(|error| self.denied(error, rights, &["inbox_deferred"]))
+            .map_err(|error| self.denied(error, privileges, &["inbox_deferred"]))
     }
 
     pub(crate) async fn queue_letter(
@@ -60,7 +60,7 @@ impl PostgresInbox {
         edit: Option<LetterEdit<'_>>,
         dry_run: bool,
     ) -> Result<QueuedLetter, InboxError> {
-        let mut tx = self.begin_looking().await?;
+        let mut tx = self.begin_admin().await?;
         let outcome = sqlx::query_scalar(AssertSqlSafe(in_schema(REDRIVE, self.schema())))
             .persistent(false)
             .bind(id)
@@ -81,7 +81,7 @@ impl PostgresInbox {
 
     /// Lets the key of a deleted letter continue now. Otherwise the consumer finds that out later.
     pub(crate) async fn release_key(&self, consumer: &str, id: Uuid) -> Result<(), InboxError> {
-        let mut tx = self.begin_looking().await?;
+        let mut tx = self.begin_admin().await?;
         let query = sqlx::query(AssertSqlSafe(in_schema(RELEASE, self.schema())));
         let query = query.persistent(false).bind(consumer).bind(id);
         match query.execute(&mut *tx).await {

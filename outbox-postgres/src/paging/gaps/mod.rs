@@ -42,7 +42,7 @@ const LOCK_READ_PERIOD: Duration = Duration::from_millis(250);
 
 /// The longest interval between two checks of open gaps while nothing new is written. It keeps a
 /// gap cheap that stays open for hours, and delays a late message by at most this long.
-const LOOK_PERIOD_MAX: Duration = Duration::from_millis(100);
+const CHECK_PERIOD_MAX: Duration = Duration::from_millis(100);
 
 /// One open gap. Its first seq is its key in the map.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -102,7 +102,7 @@ pub(crate) struct Gaps {
     /// Open gaps by first seq; they never overlap.
     open: BTreeMap<Seq, Gap>,
     /// When the gaps were last checked, and when the lock table was last read.
-    looked_at: Option<Duration>,
+    checked_at: Option<Duration>,
     locks_read_at: Option<Duration>,
     /// The gaps have changed since they were last stored.
     changed: bool,
@@ -181,35 +181,35 @@ impl Gaps {
 
     /// Returns whether the gaps are due for a check: often while one is young, rarely once all are
     /// old.
-    pub(crate) fn wants_a_look(&self, now: Duration) -> bool {
+    pub(crate) fn is_check_due(&self, now: Duration) -> bool {
         let youngest = self.open.values().map(|gap| gap.opened).max();
-        let (Some(opened), Some(looked_at)) = (youngest, self.looked_at) else {
+        let (Some(opened), Some(checked_at)) = (youngest, self.checked_at) else {
             return youngest.is_some();
         };
-        now.saturating_sub(looked_at) >= look_period(now.saturating_sub(opened))
+        now.saturating_sub(checked_at) >= check_period(now.saturating_sub(opened))
     }
 
     /// Records a check, and returns as many of the youngest gaps as a page looks up. None begins
     /// below `floor`.
     pub(crate) fn look_up(&mut self, floor: Seq, now: Duration) -> LookUp {
-        self.looked_at = Some(now);
+        self.checked_at = Some(now);
         self.youngest(floor, now)
     }
 
     /// Returns what [`Gaps::look_up`] would, without recording a check.
     pub(crate) fn youngest(&self, floor: Seq, now: Duration) -> LookUp {
-        let mut look = LookUp::default();
+        let mut look_up = LookUp::default();
         let young = |gap: &Gap| gap.exact && now.saturating_sub(gap.opened) < YOUNG;
         for (&lo, gap) in self.open.range(floor..).rev().take_while(|(_, g)| young(g)) {
             let length = usize::try_from(gap.hi - lo + 1).unwrap_or(usize::MAX);
-            if length > LOOK_UP_SEQS_MAX - look.seqs.len() {
+            if length > LOOK_UP_SEQS_MAX - look_up.seqs.len() {
                 break;
             }
-            look.seqs.extend((lo..=gap.hi).rev());
-            look.from = Some(lo);
+            look_up.seqs.extend((lo..=gap.hi).rev());
+            look_up.from = Some(lo);
         }
-        look.seqs.reverse();
-        look
+        look_up.seqs.reverse();
+        look_up
     }
 
     /// Returns the ranges to re-read before any newer row is handed out, now that transaction
@@ -318,8 +318,8 @@ impl Gaps {
 }
 
 /// Returns the interval between two checks of a seq that has been missing for `age`.
-pub(crate) fn look_period(age: Duration) -> Duration {
-    (age / 8).min(LOOK_PERIOD_MAX)
+pub(crate) fn check_period(age: Duration) -> Duration {
+    (age / 8).min(CHECK_PERIOD_MAX)
 }
 
 /// Merges the closest of these sorted, disjoint ranges until at most `count` are left.
@@ -341,15 +341,15 @@ pub(crate) fn join(ranges: Vec<(Seq, Seq)>, count: usize) -> Vec<(Seq, Seq)> {
 /// Returns for each range whether it starts one of `count` groups. The first range does, and so do
 /// those farthest from their predecessors.
 fn farthest(ranges: &[(Seq, Seq)], count: usize) -> Vec<bool> {
-    let distance = |place: &usize| ranges[*place].0 - ranges[*place - 1].1;
-    let mut places: Vec<usize> = (1..ranges.len()).collect();
-    let near = places.len().saturating_sub(count - 1);
+    let distance = |index: &usize| ranges[*index].0 - ranges[*index - 1].1;
+    let mut indexes: Vec<usize> = (1..ranges.len()).collect();
+    let near = indexes.len().saturating_sub(count - 1);
     if near > 0 {
-        places.select_nth_unstable_by_key(near - 1, distance);
+        indexes.select_nth_unstable_by_key(near - 1, distance);
     }
     let mut apart = vec![true; ranges.len()];
-    for &place in &places[..near] {
-        apart[place] = false;
+    for &index in &indexes[..near] {
+        apart[index] = false;
     }
     apart
 }

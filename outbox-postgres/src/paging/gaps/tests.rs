@@ -48,9 +48,12 @@ fn young_gaps_are_looked_up_with_every_page_as_many_as_it_bears() {
     assert!(gaps.look_up(1, NOW + YOUNG).seqs.is_empty());
     let bound = Seq::try_from(LOOK_UP_SEQS_MAX).unwrap();
     let mut gaps = found(&[(1, 2), (10, 9 + bound)]);
-    let look = gaps.look_up(1, NOW);
-    assert_eq!((look.seqs.len(), look.from), (LOOK_UP_SEQS_MAX, Some(10)));
-    assert_eq!(gaps.owed(0, &look), [(1, 2)]);
+    let look_up = gaps.look_up(1, NOW);
+    assert_eq!(
+        (look_up.seqs.len(), look_up.from),
+        (LOOK_UP_SEQS_MAX, Some(10))
+    );
+    assert_eq!(gaps.owed(0, &look_up), [(1, 2)]);
     let mut gaps = found(&[(10, 10 + bound)]);
     assert_eq!(gaps.look_up(1, NOW), LookUp::default());
 }
@@ -69,7 +72,7 @@ fn only_gaps_that_the_ended_transaction_may_have_made_are_owed() {
 }
 
 #[test]
-fn a_gap_is_released_when_nobody_is_left_who_could_have_made_it() {
+fn gap_is_released_when_no_lock_holder_can_own_it() {
     let mut gaps = found(&[(5, 5)]);
     gaps.stored(700);
     gaps.discover(&[(8, 8)], NOW);
@@ -117,13 +120,13 @@ fn those_that_lie_closest_together_are_joined() {
 #[test]
 fn an_old_gap_is_looked_at_ten_times_a_second_and_a_young_one_at_once() {
     let mut gaps = found(&[(5, 5)]);
-    assert!(gaps.wants_a_look(NOW));
+    assert!(gaps.is_check_due(NOW));
     gaps.look_up(1, NOW);
-    assert!(gaps.wants_a_look(NOW + Duration::from_micros(1)));
+    assert!(gaps.is_check_due(NOW + Duration::from_micros(1)));
     let hour = NOW + Duration::from_secs(3_600);
     gaps.look_up(1, hour);
-    assert!(!gaps.wants_a_look(hour + Duration::from_millis(99)));
-    assert!(gaps.wants_a_look(hour + Duration::from_millis(100)));
+    assert!(!gaps.is_check_due(hour + Duration::from_millis(99)));
+    assert!(gaps.is_check_due(hour + Duration::from_millis(100)));
 }
 
 #[test]

@@ -21,10 +21,10 @@ use std::time::Duration;
 
 use outbox_core::{PageLimit, Pending, Seq, StoreError, Unrouted};
 
-use super::gaps::{EarlyFence, GAPS_STORED_MAX, Gaps, LookUp, join, look_period};
+use super::gaps::{EarlyFence, GAPS_STORED_MAX, Gaps, LookUp, check_period, join};
 use super::snapshot::Snapshot;
-use super::unread::ToCome;
-use super::unsettled::{Look, Unsettled};
+use super::unread::Unread;
+use super::unsettled::{LateScan, Unsettled};
 
 /// Seqs at the end of the table become an ordinary gap once they have been missing for this long.
 /// Until then the next page reads them again, because most commit within a millisecond, in order.
@@ -38,17 +38,17 @@ const LATE_SCAN_SEQS: Seq = 1_000_000;
 const NEAR_SEQS: Seq = 5_000;
 
 /// The reads that [`Reading`] needs.
-pub(crate) trait Log {
+pub(crate) trait MessageTable {
     /// Reads the single seqs and the range after the position, in one snapshot.
-    async fn stretch(&mut self, ask: &Ask<'_>) -> Result<Found, StoreError>;
+    async fn read_range(&mut self, wanted: &RangeQuery<'_>) -> Result<RangeResult, StoreError>;
 
     /// Reads rows again that only the newer one of two snapshots shows.
-    async fn late(&mut self, ask: &LateAsk<'_>) -> Result<LateFound, StoreError>;
+    async fn late(&mut self, wanted: &LateQuery<'_>) -> Result<LateResult, StoreError>;
 }
 
 /// A range of new seqs to read.
 #[derive(Debug)]
-pub(crate) struct Ask<'a> {
+pub(crate) struct RangeQuery<'a> {
     /// The exclusive start of the range.
     pub(crate) after: Seq,
     /// The inclusive end of the range.
@@ -60,7 +60,7 @@ pub(crate) struct Ask<'a> {
 
 /// The result of a [`RangeQuery`], from one snapshot.
 #[derive(Debug)]
-pub(crate) struct Found {
+pub(crate) struct RangeResult {
     pub(crate) snapshot: Snapshot,
     /// A WAL position after every commit that the snapshot shows.
     pub(crate) insert_lsn: i64,
@@ -81,7 +81,7 @@ pub(crate) struct Found {
 
 /// Rows to read again.
 #[derive(Debug)]
-pub(crate) struct LateAsk<'a> {
+pub(crate) struct LateQuery<'a> {
     pub(crate) lo: Seq,
     pub(crate) hi: Seq,
     /// The rows that this snapshot shows were handed out. With `None`, every row is read.
@@ -93,7 +93,7 @@ pub(crate) struct LateAsk<'a> {
 
 /// Late rows, in order of seq.
 #[derive(Debug, Default)]
-pub(crate) struct LateFound {
+pub(crate) struct LateResult {
     pub(crate) rows: Vec<LateRow>,
     /// The limit ended the read after this seq.
     pub(crate) cut: Option<Seq>,
@@ -110,7 +110,7 @@ pub(crate) struct LateRow {
 
 /// What one page hands out.
 #[derive(Debug, Default)]
-pub(crate) struct Part {
+pub(crate) struct PageRows {
     /// Sorted by seq. They are delivered before `messages`.
     pub(crate) late: Vec<LateRow>,
     pub(crate) messages: Vec<Pending>,
@@ -122,14 +122,14 @@ pub(crate) struct Part {
     pub(crate) unflushed: Option<i64>,
     /// More rows can be read immediately.
     pub(crate) more: bool,
-    /// As in [`Found`].
+    /// As in [`RangeResult`].
     pub(crate) foreign: BTreeMap<Arc<str>, Unrouted>,
 }
 
 /// A read whose late rows exceed one page. The newer rows wait here until all late ones are out.
 #[derive(Debug)]
-struct Held {
-    found: Found,
+struct PartialRead {
+    found: RangeResult,
     bound: Seq,
     /// Where late rows have not been read yet.
     owed: VecDeque<(Seq, Seq)>,
@@ -143,7 +143,7 @@ struct Tail {
     /// The last allocated seq at the last check.
     last_taken: Seq,
     since: Duration,
-    looked_at: Duration,
+    checked_at: Duration,
 }
 
 /// A reader's persistent state.
@@ -155,7 +155,7 @@ pub(crate) struct Stored {
     pub(crate) snapshot: Option<Snapshot>,
     /// How far a scan for late rows is settled, if it takes several pages and the stored gaps are
     /// merged.
-    pub(crate) look: Option<Look>,
+    pub(crate) late_scan: Option<LateScan>,
     /// Where rows may still appear, as ranges with both ends included.
     pub(crate) gaps: Vec<(Seq, Seq)>,
 }
@@ -169,7 +169,7 @@ pub(crate) struct Reading {
     gaps: Gaps,
     early_fence: EarlyFence,
     tail: Option<Tail>,
-    held: Option<Held>,
+    held: Option<PartialRead>,
     unsettled: Unsettled,
 }
 
@@ -177,15 +177,15 @@ impl Reading {
     /// Resumes from the stored state, at time 0.
     pub(crate) fn load(stored: Stored) -> Self {
         let gaps = Gaps::load(&stored.gaps, stored.snapshot.is_none());
-        let look = stored.look.as_ref();
+        let late_scan = stored.late_scan.as_ref();
         Self {
             position: stored.cursor,
             tail: None,
-            held: look.map(|look| Held::rest_of(look, &gaps, stored.cursor)),
+            held: late_scan.map(|late_scan| PartialRead::rest_of(late_scan, &gaps, stored.cursor)),
             gaps,
             early_fence: EarlyFence::default(),
             snapshot: stored.snapshot.clone(),
-            unsettled: Unsettled::load(stored.cursor, stored.snapshot, stored.look),
+            unsettled: Unsettled::load(stored.cursor, stored.snapshot, stored.late_scan),
         }
     }
 
@@ -206,9 +206,9 @@ impl Reading {
 
     /// Returns the unread part of a range at or below the position. Returns `None` during a scan
     /// for late rows that takes several pages, because only its last page determines that.
-    pub(crate) fn to_come(&self, (lo, hi): (Seq, Seq)) -> Option<ToCome<'_>> {
+    pub(crate) fn unread(&self, (lo, hi): (Seq, Seq)) -> Option<Unread<'_>> {
         let gaps = self.gaps.bounds().filter(|gap| gap.0 <= hi && gap.1 >= lo);
-        self.held.is_none().then(|| ToCome {
+        self.held.is_none().then(|| Unread {
             gaps: gaps.collect(),
             since: self.snapshot.as_ref(),
         })
@@ -218,10 +218,10 @@ impl Reading {
     pub(crate) fn wants_a_page(&self, last_taken: Seq, now: Duration) -> bool {
         let moved = match &self.tail {
             // No seq was allocated since the last check, but an earlier one may have committed.
-            Some(tail) if tail.last_taken == last_taken => tail.wants_a_look(now),
+            Some(tail) if tail.last_taken == last_taken => tail.is_check_due(now),
             _ => last_taken > self.position,
         };
-        moved || self.held.is_some() || self.gaps.wants_a_look(now)
+        moved || self.held.is_some() || self.gaps.is_check_due(now)
     }
 
     /// Returns the seqs that a page would look up now.
@@ -233,11 +233,11 @@ impl Reading {
     /// up with every page.
     pub(crate) async fn page(
         &mut self,
-        log: &mut impl Log,
+        table: &mut impl MessageTable,
         (floor, bound, last_taken): (Seq, Seq, Seq),
         limit: PageLimit,
         now: Duration,
-    ) -> Result<Part, StoreError> {
+    ) -> Result<PageRows, StoreError> {
         let mut held = match self.held.take() {
             Some(held) => held,
             None if bound <= self.position && self.gaps.is_empty() => {
@@ -246,10 +246,10 @@ impl Reading {
             }
             None => {
                 let bound = bound.max(self.position);
-                self.look(log, (floor, bound), limit, now).await?
+                self.begin_read(table, (floor, bound), limit, now).await?
             }
         };
-        let late = self.late_rows(log, &mut held, limit).await?;
+        let late = self.late_rows(table, &mut held, limit).await?;
         let mut part = match held.owed.is_empty() {
             true => self.complete(held, late, last_taken, now),
             false => self.keep_for_later(held, late),
@@ -258,34 +258,34 @@ impl Reading {
         Ok(part)
     }
 
-    fn part(&self) -> Part {
-        Part {
+    fn part(&self) -> PageRows {
+        PageRows {
             from: self.position + 1,
             through: self.position,
-            ..Part::default()
+            ..PageRows::default()
         }
     }
 
-    async fn look(
+    async fn begin_read(
         &mut self,
-        log: &mut impl Log,
+        table: &mut impl MessageTable,
         (floor, bound): (Seq, Seq),
         limit: PageLimit,
         now: Duration,
-    ) -> Result<Held, StoreError> {
+    ) -> Result<PartialRead, StoreError> {
         let mut look_up = self.gaps.look_up(floor, now);
-        let ask = Ask {
+        let wanted = RangeQuery {
             after: self.position,
             bound,
             look_up: &look_up.seqs,
             limit,
         };
-        let found = log.stretch(&ask).await?;
+        let found = table.read_range(&wanted).await?;
         if found.looked_up.is_none() {
             look_up = Default::default();
         }
         let owed = self.owed(&found.snapshot, &look_up);
-        Ok(Held {
+        Ok(PartialRead {
             found,
             bound,
             owed: owed.into(),
@@ -311,21 +311,21 @@ impl Reading {
     /// Reads late rows until there are no more, or until the page is full.
     async fn late_rows(
         &mut self,
-        log: &mut impl Log,
-        held: &mut Held,
+        table: &mut impl MessageTable,
+        held: &mut PartialRead,
         mut room: PageLimit,
     ) -> Result<Vec<LateRow>, StoreError> {
         let mut late = Vec::new();
         while let Some((lo, hi)) = held.owed.pop_front() {
-            let ask = LateAsk {
+            let wanted = LateQuery {
                 lo,
                 hi: hi.min(lo + LATE_SCAN_SEQS - 1),
                 since: self.snapshot.as_ref(),
                 until: &held.found.snapshot,
                 limit: room,
             };
-            let found = log.late(&ask).await?;
-            let through = found.cut.unwrap_or(ask.hi);
+            let found = table.late(&wanted).await?;
+            let through = found.cut.unwrap_or(wanted.hi);
             if through < hi {
                 held.owed.push_front((through + 1, hi));
             }
@@ -349,13 +349,13 @@ impl Reading {
     }
 
     /// Hands out late rows alone: nothing newer may overtake the rest of them.
-    fn keep_for_later(&mut self, held: Held, late: Vec<LateRow>) -> Part {
+    fn keep_for_later(&mut self, held: PartialRead, late: Vec<LateRow>) -> PageRows {
         let snapshot = &held.found.snapshot;
         self.unsettled
             .hand_out(self.position, snapshot, false, &late);
         let unflushed = held.found.unflushed();
         self.held = Some(held);
-        Part {
+        PageRows {
             late,
             unflushed,
             ..self.part()
@@ -365,12 +365,12 @@ impl Reading {
     /// Every late row was read: the position may move.
     fn complete(
         &mut self,
-        held: Held,
+        held: PartialRead,
         mut late: Vec<LateRow>,
         last_taken: Seq,
         now: Duration,
-    ) -> Part {
-        let Held { found, bound, .. } = held;
+    ) -> PageRows {
+        let PartialRead { found, bound, .. } = held;
         let unflushed = found.unflushed();
         for row in found.looked_up.into_iter().flatten() {
             if self.gaps.saw(row.seq) {
@@ -380,7 +380,7 @@ impl Reading {
         self.gaps.close(found.snapshot.xmin());
         let through = match found.cut {
             true => found.last,
-            false => self.end_of_stretch(found.last, bound, last_taken, now),
+            false => self.end_of_range(found.last, bound, last_taken, now),
         };
         let mut gaps = found.missing;
         if found.last < through {
@@ -397,7 +397,7 @@ impl Reading {
         self.unsettled
             .hand_out(through, &found.snapshot, true, &late);
         self.snapshot = Some(found.snapshot);
-        Part {
+        PageRows {
             late,
             messages: found.messages,
             from,
@@ -410,7 +410,7 @@ impl Reading {
 
     /// Returns the new position after a range was read to its `bound`: the last visible seq, or
     /// `bound` once the remaining seqs have been missing long enough to become a gap.
-    fn end_of_stretch(&mut self, last: Seq, bound: Seq, last_taken: Seq, now: Duration) -> Seq {
+    fn end_of_range(&mut self, last: Seq, bound: Seq, last_taken: Seq, now: Duration) -> Seq {
         if last >= bound {
             self.tail = None;
             return bound;
@@ -427,7 +427,7 @@ impl Reading {
             after: last,
             last_taken,
             since,
-            looked_at: now,
+            checked_at: now,
         });
         last
     }
@@ -440,7 +440,7 @@ impl Reading {
     /// Records the transactions that hold a lock on the message table, according to `pg_locks`.
     pub(crate) fn locks_read(&mut self, holders: impl Iterator<Item = u32>) {
         if let Some(snapshot) = &self.snapshot {
-            let oldest = holders.map(|xid| snapshot.whole_xid(xid)).min();
+            let oldest = holders.map(|xid| snapshot.full_xid(xid)).min();
             self.gaps.locks_read(oldest);
         }
     }
@@ -462,7 +462,7 @@ impl Reading {
         Stored {
             cursor,
             snapshot,
-            look: self.unsettled.look().filter(|_| joins).cloned(),
+            late_scan: self.unsettled.late_scan().filter(|_| joins).cloned(),
             gaps: match joins {
                 true => join(gaps, GAPS_STORED_MAX),
                 false => gaps,
@@ -489,15 +489,15 @@ impl Reading {
     }
 }
 
-impl Held {
+impl PartialRead {
     /// Resumes another session's scan for late rows. It finishes in the same snapshot before a
     /// newer one is taken.
-    fn rest_of(look: &Look, gaps: &Gaps, position: Seq) -> Self {
-        let rest = gaps.bounds().filter(|&(_, hi)| hi > look.through);
-        let rest = rest.map(|(lo, hi)| (lo.max(look.through + 1), hi));
+    fn rest_of(late_scan: &LateScan, gaps: &Gaps, position: Seq) -> Self {
+        let rest = gaps.bounds().filter(|&(_, hi)| hi > late_scan.through);
+        let rest = rest.map(|(lo, hi)| (lo.max(late_scan.through + 1), hi));
         Self {
-            found: Found {
-                snapshot: look.snapshot.clone(),
+            found: RangeResult {
+                snapshot: late_scan.snapshot.clone(),
                 insert_lsn: 0,
                 flush_lsn: 0,
                 looked_up: None,
@@ -513,16 +513,16 @@ impl Held {
     }
 }
 
-impl Found {
+impl RangeResult {
     fn unflushed(&self) -> Option<i64> {
         (self.flush_lsn < self.insert_lsn).then_some(self.insert_lsn)
     }
 }
 
 impl Tail {
-    fn wants_a_look(&self, now: Duration) -> bool {
+    fn is_check_due(&self, now: Duration) -> bool {
         let age = now.saturating_sub(self.since);
-        now.saturating_sub(self.looked_at) >= look_period(age)
+        now.saturating_sub(self.checked_at) >= check_period(age)
     }
 }
 

@@ -17,26 +17,26 @@ struct Table {
     statements: Vec<(Seq, Seq)>,
 }
 
-impl Log for Table {
-    async fn stretch(&mut self, ask: &Ask<'_>) -> Result<Found, StoreError> {
-        Ok(Found {
+impl MessageTable for Table {
+    async fn read_range(&mut self, wanted: &RangeQuery<'_>) -> Result<RangeResult, StoreError> {
+        Ok(RangeResult {
             snapshot: NEWER.parse().expect("a snapshot"),
             insert_lsn: 0,
             flush_lsn: 0,
             looked_up: None,
             messages: Vec::new(),
             missing: Vec::new(),
-            last: ask.after,
+            last: wanted.after,
             cut: false,
             foreign: BTreeMap::new(),
         })
     }
 
-    async fn late(&mut self, ask: &LateAsk<'_>) -> Result<LateFound, StoreError> {
-        self.statements.push((ask.lo, ask.hi));
+    async fn late(&mut self, wanted: &LateQuery<'_>) -> Result<LateResult, StoreError> {
+        self.statements.push((wanted.lo, wanted.hi));
         let mut seqs = self.late.clone();
-        seqs.retain(|seq| (ask.lo..=ask.hi).contains(seq));
-        let fitting = ask.limit.rows.min(ask.limit.bytes / ROW_BYTES).max(1);
+        seqs.retain(|seq| (wanted.lo..=wanted.hi).contains(seq));
+        let fitting = wanted.limit.rows.min(wanted.limit.bytes / ROW_BYTES).max(1);
         let row = |&seq| LateRow {
             seq,
             topic: "t".into(),
@@ -45,7 +45,7 @@ impl Log for Table {
                 ..message(seq)
             }),
         };
-        Ok(LateFound {
+        Ok(LateResult {
             rows: seqs.iter().take(fitting).map(row).collect(),
             cut: (seqs.len() > fitting).then(|| seqs[fitting - 1]),
         })
@@ -63,7 +63,7 @@ impl Reader {
         let stored = Stored {
             cursor: CURSOR,
             snapshot: OLDER.parse().ok(),
-            look: None,
+            late_scan: None,
             gaps: gaps.to_vec(),
         };
         Self {
@@ -77,7 +77,7 @@ impl Reader {
     }
 
     /// Reads a page, which must begin right after the previous one.
-    async fn page(&mut self, last_taken: Seq, now: Duration) -> Part {
+    async fn page(&mut self, last_taken: Seq, now: Duration) -> PageRows {
         let (before, range) = (self.reading.position(), (0, last_taken, last_taken));
         let part = self.reading.page(&mut self.table, range, self.limit, now);
         let part = part.await.expect("a page");

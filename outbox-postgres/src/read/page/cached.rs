@@ -6,39 +6,45 @@ use std::sync::Arc;
 use outbox_core::{PageLimit, Seq, StoreError, limits};
 
 use super::header::Header;
-use super::rows::LogRow;
-use super::source::SessionLog;
+use super::rows::MessageRow;
+use super::source::PageSource;
 use super::{DOING, short, wait_until_flushed};
-use crate::error::damaged;
-use crate::paging::reading::{Ask, Found};
+use crate::error::corrupt;
+use crate::paging::reading::{RangeQuery, RangeResult};
 use crate::read::session::PostgresSession;
-use crate::sharing::{Company, Fetched, Lacking, Row, Subject, Tick};
+use crate::sharing::{Audience, Fetched, Lacking, Row, Subject, Tick};
 
-impl SessionLog<'_> {
+impl PageSource<'_> {
     /// Returns `None` if the session is to read by itself.
-    pub(crate) async fn shared(&mut self, ask: &Ask<'_>) -> Result<Option<Found>, StoreError> {
-        let found = self.serve_or_fetch(ask).await?;
+    pub(crate) async fn shared(
+        &mut self,
+        wanted: &RangeQuery<'_>,
+    ) -> Result<Option<RangeResult>, StoreError> {
+        let found = self.serve_or_fetch(wanted).await?;
         if found.is_some() {
             self.session.verify_for_cache().await?;
         }
         Ok(found)
     }
 
-    fn serve(&mut self, ask: &Ask<'_>) -> Option<Found> {
-        self.session.member.serve(ask, self.counted)
+    fn serve(&mut self, wanted: &RangeQuery<'_>) -> Option<RangeResult> {
+        self.session.member.serve(wanted, self.counted)
     }
 
-    async fn serve_or_fetch(&mut self, ask: &Ask<'_>) -> Result<Option<Found>, StoreError> {
-        let mut boarding = self.session.member.boarding(Subject::Rows {
-            position: ask.after,
-            through: ask.bound.min(ask.after + limits::PAGE_ROWS as Seq),
+    async fn serve_or_fetch(
+        &mut self,
+        wanted: &RangeQuery<'_>,
+    ) -> Result<Option<RangeResult>, StoreError> {
+        let mut waiter = self.session.member.waiter(Subject::Rows {
+            position: wanted.after,
+            through: wanted.bound.min(wanted.after + limits::PAGE_ROWS as Seq),
         });
         let _flight = loop {
-            if let Some(found) = self.serve(ask) {
+            if let Some(found) = self.serve(wanted) {
                 return Ok(Some(found));
             }
             self.session.disconnect().await?;
-            if let Some(flight) = boarding.next().await {
+            if let Some(flight) = waiter.next().await {
                 break flight;
             }
         };
@@ -47,47 +53,47 @@ impl SessionLog<'_> {
             self.session.connected().await?;
         }
         // Another statement may have ended while this session waited.
-        if let Some(found) = self.serve(ask) {
+        if let Some(found) = self.serve(wanted) {
             return Ok(Some(found));
         }
-        let lacking = self.session.member.lacking(ask);
-        let short = short::fetch(self.session, &lacking, ask.limit).await?;
+        let lacking = self.session.member.lacking(wanted);
+        let short = short::fetch(self.session, &lacking, wanted.limit).await?;
         if short.is_some() {
-            return Ok(self.serve(ask));
+            return Ok(self.serve(wanted));
         }
         let member = &self.session.member;
-        let reach = lacking.after + ask.limit.rows.max(limits::PAGE_ROWS) as Seq;
-        let company = member.company(lacking.after, lacking.bound.min(reach));
-        if company.sessions == 1 && lacking.after == ask.after {
+        let reach = lacking.after + wanted.limit.rows.max(limits::PAGE_ROWS) as Seq;
+        let audience = member.audience(lacking.after, lacking.bound.min(reach));
+        if audience.sessions == 1 && lacking.after == wanted.after {
             return Ok(None);
         }
-        self.fetch(&lacking, &company, ask.limit).await?;
-        Ok(self.serve(ask))
+        self.fetch(&lacking, &audience, wanted.limit).await?;
+        Ok(self.serve(wanted))
     }
 
     /// Reads `lacking` into the cache, unless the rows to look up exceed the limit.
     async fn fetch(
         &mut self,
         lacking: &Lacking,
-        company: &Company,
+        audience: &Audience,
         limit: PageLimit,
     ) -> Result<(), StoreError> {
-        let ask = Ask {
+        let wanted = RangeQuery {
             after: lacking.after,
             bound: lacking.bound,
             look_up: &lacking.look_up,
-            limit: limit_for(company.sessions, limit),
+            limit: limit_for(audience.sessions, limit),
         };
         let (began, mut rows) = (Tick::now(), Vec::new());
-        let each = |row: LogRow| rows.push(row.into_cached());
-        let header = self.select(&ask, &company.patterns, each).await?;
+        let each = |row: MessageRow| rows.push(row.into_cached());
+        let header = self.select(&wanted, &audience.patterns, each).await?;
         if !lacking.look_up.is_empty() && header.first_cut().is_some() {
             return Ok(());
         }
         if !rows.is_sorted_by(|a, b| a.seq < b.seq) {
-            return Err(damaged(DOING, "rows came out of order"));
+            return Err(corrupt(DOING, "rows came out of order"));
         }
-        share(self.session, lacking, company, began, header, rows).await
+        share(self.session, lacking, audience, began, header, rows).await
     }
 }
 
@@ -95,7 +101,7 @@ impl SessionLog<'_> {
 pub(crate) async fn share(
     session: &mut PostgresSession,
     lacking: &Lacking,
-    company: &Company,
+    audience: &Audience,
     began: Tick,
     header: Header,
     mut rows: Vec<Row>,
@@ -118,7 +124,7 @@ pub(crate) async fn share(
         rows,
     };
     let member = &session.member;
-    member.fetched(lacking, fetched, company, serial);
+    member.fetched(lacking, fetched, audience, serial);
     Ok(())
 }
 

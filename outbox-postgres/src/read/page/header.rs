@@ -5,7 +5,7 @@ use std::sync::Arc;
 use outbox_core::{Seq, StoreError};
 
 use super::DOING;
-use crate::error::damaged;
+use crate::error::corrupt;
 use crate::paging::snapshot::Snapshot;
 use crate::read::session::PostgresSession;
 use crate::sql::{POLL, text};
@@ -44,7 +44,7 @@ impl Header {
     ) -> Result<Self, StoreError> {
         let header = Self::parse(&words.unwrap_or_default())
             .filter(|header| !header.cuts.is_empty())
-            .ok_or_else(|| damaged(DOING, "the header is malformed"))?;
+            .ok_or_else(|| corrupt(DOING, "the header is malformed"))?;
         session.resets.check(
             header.taken,
             Some(header.sequence_file),

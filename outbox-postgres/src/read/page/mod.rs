@@ -20,13 +20,13 @@ use sqlx::Row;
 
 use super::session::PostgresSession;
 use super::{sequence, unrouted};
-use crate::error::{OrStoreError, damaged};
+use crate::error::{OrStoreError, corrupt};
 use crate::paging::foreign;
-use crate::paging::reading::Part;
+use crate::paging::reading::PageRows;
 use crate::sharing::{Subject, Tick};
 use crate::sql::{FLUSHED, FORCE_FLUSH, HOLDERS};
 use short::window_start;
-use source::SessionLog;
+use source::PageSource;
 
 /// How often the flush position is read before a flush is forced: other commits nearly always flush
 /// first, and one round trip is about as long as a flush.
@@ -64,14 +64,14 @@ pub(crate) async fn read(
     }
     // A cancelled call loses it, and the session must be dropped then anyway.
     let mut reading = std::mem::take(&mut session.reading);
-    let mut log = SessionLog {
+    let mut table = PageSource {
         session,
         counted,
         has_own_rows: false,
     };
     let range = (window_start(from), bound, last_taken);
-    let part = reading.page(&mut log, range, limit, now).await;
-    let has_own_rows = log.has_own_rows;
+    let part = reading.page(&mut table, range, limit, now).await;
+    let has_own_rows = table.has_own_rows;
     session.member.moved_to(reading.position());
     session.reading = reading;
     let mut part = part?;
@@ -89,7 +89,7 @@ pub(crate) async fn read(
 /// Waits until the rows are durable, and counts the unrouted messages.
 async fn hand_out(
     session: &mut PostgresSession,
-    part: Part,
+    part: PageRows,
     counted: Seq,
 ) -> Result<Page, StoreError> {
     let (mut messages, mut foreign) = (Vec::new(), part.foreign);
@@ -163,7 +163,7 @@ async fn flush(session: &mut PostgresSession, lsn: i64) -> Result<(), StoreError
 /// Returns the transactions that could still commit a gap's seq. This is read after the page, so a
 /// transaction that is missing here has ended, and the next page shows what it committed.
 async fn holders(session: &mut PostgresSession) -> Result<Arc<[u32]>, StoreError> {
-    let mut boarding = session.member.boarding(Subject::Locks);
+    let mut waiter = session.member.waiter(Subject::Locks);
     loop {
         if let Some(holders) = session.member.take_holders() {
             return Ok(holders);
@@ -171,7 +171,7 @@ async fn holders(session: &mut PostgresSession) -> Result<Arc<[u32]>, StoreError
         if !session.member.is_alone() {
             session.disconnect().await?;
         }
-        if let Some(_flight) = boarding.next().await {
+        if let Some(_flight) = waiter.next().await {
             let watch = session.connected().await?;
             let began = Tick::now();
             let holders = watch.call(read_locks(session)).await?;
@@ -190,7 +190,7 @@ async fn read_locks(session: &mut PostgresSession) -> Result<Arc<[u32]>, StoreEr
         .or_store(doing)?;
     let xid = |row| -> Result<u32, StoreError> {
         let text: &str = Row::try_get(row, 0).or_store(doing)?;
-        let malformed = |_| damaged(doing, format!("xid {text:?} is not a number"));
+        let malformed = |_| corrupt(doing, format!("xid {text:?} is not a number"));
         text.parse().map_err(malformed)
     };
     rows.iter().map(xid).collect()

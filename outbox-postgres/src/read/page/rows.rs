@@ -18,12 +18,12 @@ use sqlx::{PgConnection, Row};
 use uuid::Uuid;
 
 use super::DOING;
-use crate::error::{OrStoreError, SNAPSHOTS_MAX, damaged, rewritten};
+use crate::error::{OrStoreError, SNAPSHOTS_MAX, corrupt, rewritten};
 use crate::paging::reading::LateRow;
 use crate::sharing;
 
-/// Columns of each row, in the order [`LogRow::read`] expects, for the table alias `m`. `{kind}`,
-/// `{payload}` and `{headers}` are put in by the statement.
+/// Columns of each row, in the order [`MessageRow::read`] expects, for the table alias `m`.
+/// `{kind}`, `{payload}` and `{headers}` are put in by the statement.
 pub(crate) const COLUMNS: &str = "{kind}::int2, m.seq, m.id, m.topic, m.key, {payload}, \
      m.content_type, {headers}, m.created_at, m.deliver_after, m.expires_at";
 
@@ -48,12 +48,12 @@ pub(crate) enum Kind {
     /// A message that was looked up by seq.
     LookedUp,
     /// A message in the range of new seqs.
-    Stretch,
+    Range,
 }
 
 /// One row.
 #[derive(Debug)]
-pub(crate) struct LogRow {
+pub(crate) struct MessageRow {
     pub(crate) kind: Kind,
     pub(crate) seq: Seq,
     id: Uuid,
@@ -70,19 +70,19 @@ pub(crate) struct LogRow {
     flaw: Option<&'static str>,
 }
 
-impl LogRow {
+impl MessageRow {
     /// Reads one row, or returns `None` at the trailer.
-    fn read(reader: &mut Reader, interner: &mut Interner) -> Result<Option<Self>, Broken> {
+    fn read(reader: &mut Reader, interner: &mut Interner) -> Result<Option<Self>, DecodeError> {
         match reader.take(2)?.get_i16() {
             -1 => return Ok(None),
             COLUMN_COUNT => {}
-            _ => return Err(Broken::Malformed("the number of columns")),
+            _ => return Err(DecodeError::Malformed("the number of columns")),
         }
         let kind = match reader.number(2, |mut b| b.get_i16())? {
             Some(0) => Kind::Header,
             Some(1) => Kind::LookedUp,
-            Some(2) => Kind::Stretch,
-            _ => return Err(Broken::Malformed("kind")),
+            Some(2) => Kind::Range,
+            _ => return Err(DecodeError::Malformed("kind")),
         };
         let seq = reader.number(8, |mut b| b.get_i64())?.unwrap_or_default();
         let id = reader.field()?.map_or(Ok(Uuid::nil()), Uuid::from_slice);
@@ -108,7 +108,7 @@ impl LogRow {
         Ok(Some(Self {
             kind,
             seq,
-            id: id.map_err(|_| Broken::Malformed("id"))?,
+            id: id.map_err(|_| DecodeError::Malformed("id"))?,
             topic,
             key,
             payload,
@@ -125,8 +125,8 @@ impl LogRow {
     pub(crate) fn decode(row: &PgRow, interner: &mut Interner) -> Result<Self, StoreError> {
         let data = as_copied(row).or_store(DOING)?;
         Self::read(&mut Reader { data: &data, at: 0 }, interner)
-            .and_then(|row| row.ok_or(Broken::Malformed("the number of columns")))
-            .map_err(|broken| damaged(DOING, format!("a row is malformed: {broken:?}")))
+            .and_then(|row| row.ok_or(DecodeError::Malformed("the number of columns")))
+            .map_err(|broken| corrupt(DOING, format!("a row is malformed: {broken:?}")))
     }
 
     pub(crate) fn into_cached(self) -> sharing::Row {
@@ -202,7 +202,7 @@ impl Flaw {
 
 /// Why a row could not be decoded.
 #[derive(Debug, PartialEq, Eq)]
-enum Broken {
+enum DecodeError {
     /// The rest has not arrived yet.
     Short,
     Malformed(&'static str),
@@ -215,39 +215,39 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    fn take(&mut self, len: usize) -> Result<&'a [u8], Broken> {
+    fn take(&mut self, len: usize) -> Result<&'a [u8], DecodeError> {
         let end = self
             .at
             .checked_add(len)
-            .ok_or(Broken::Malformed("a length"))?;
-        let taken = self.data.get(self.at..end).ok_or(Broken::Short)?;
+            .ok_or(DecodeError::Malformed("a length"))?;
+        let taken = self.data.get(self.at..end).ok_or(DecodeError::Short)?;
         self.at = end;
         Ok(taken)
     }
 
-    fn field(&mut self) -> Result<Option<&'a [u8]>, Broken> {
+    fn field(&mut self) -> Result<Option<&'a [u8]>, DecodeError> {
         match usize::try_from(self.take(4)?.get_i32()) {
             Ok(len) => self.take(len).map(Some),
             Err(_) => Ok(None),
         }
     }
 
-    fn shared_field(&mut self) -> Result<Option<Bytes>, Broken> {
+    fn shared_field(&mut self) -> Result<Option<Bytes>, DecodeError> {
         let field = self.field()?;
         Ok(field.map(|field| self.data.slice_ref(field)))
     }
 
-    fn number<T>(&mut self, len: usize, read: fn(&[u8]) -> T) -> Result<Option<T>, Broken> {
+    fn number<T>(&mut self, len: usize, read: fn(&[u8]) -> T) -> Result<Option<T>, DecodeError> {
         match self.field()? {
             Some(bytes) if bytes.len() == len => Ok(Some(read(bytes))),
             None => Ok(None),
-            Some(_) => Err(Broken::Malformed("the width of a number")),
+            Some(_) => Err(DecodeError::Malformed("the width of a number")),
         }
     }
 
     /// Reads microseconds since 2000. The infinities become the earliest and the latest supported
     /// time.
-    fn timestamp(&mut self) -> Result<Option<DateTime<Utc>>, Broken> {
+    fn timestamp(&mut self) -> Result<Option<DateTime<Utc>>, DecodeError> {
         let micros = self.number(8, |mut b| b.get_i64())?;
         Ok(micros.map(|micros| {
             let since_1970 = micros.checked_add(EPOCH_2000_SECONDS * 1_000_000);
@@ -313,20 +313,20 @@ impl Interner {
 
 /// Cuts a stream of chunks into rows, wherever the chunks end.
 #[derive(Default)]
-struct Cutter {
+struct RowSplitter {
     /// What is left of earlier chunks: part of the preamble or of a row.
     rest: BytesMut,
     begun: bool,
     ended: bool,
 }
 
-impl Cutter {
+impl RowSplitter {
     fn feed(
         &mut self,
         chunk: Bytes,
         interner: &mut Interner,
-        mut each: impl FnMut(LogRow),
-    ) -> Result<(), Broken> {
+        mut each: impl FnMut(MessageRow),
+    ) -> Result<(), DecodeError> {
         let mut data = if self.rest.is_empty() {
             chunk
         } else {
@@ -340,17 +340,17 @@ impl Cutter {
             }
             let preamble = data.split_to(PREAMBLE_BYTES);
             if !preamble.starts_with(SIGNATURE) {
-                return Err(Broken::Malformed("the signature"));
+                return Err(DecodeError::Malformed("the signature"));
             }
             self.begun = true;
         }
         let mut reader = Reader { data: &data, at: 0 };
         while reader.at < data.len() && !self.ended {
             let start = reader.at;
-            match LogRow::read(&mut reader, interner) {
+            match MessageRow::read(&mut reader, interner) {
                 Ok(Some(row)) => each(row),
                 Ok(None) => self.ended = true,
-                Err(Broken::Short) => {
+                Err(DecodeError::Short) => {
                     self.rest.extend_from_slice(&data[start..]);
                     return Ok(());
                 }
@@ -385,20 +385,20 @@ pub(crate) async fn copy_rows(
     connection: &mut PgConnection,
     copy: &str,
     interner: &mut Interner,
-    mut each: impl FnMut(LogRow) + Send,
+    mut each: impl FnMut(MessageRow) + Send,
 ) -> Result<Arc<str>, StoreError> {
     for _ in 0..SNAPSHOTS_MAX {
         let mut stream = connection.copy_out_raw(copy).await.or_store(DOING)?;
-        let (mut cutter, mut words) = (Cutter::default(), None);
+        let (mut splitter, mut words) = (RowSplitter::default(), None);
         while let Some(chunk) = stream.try_next().await.or_store(DOING)? {
-            let fed = cutter.feed(chunk, interner, |row| match row.kind {
+            let fed = splitter.feed(chunk, interner, |row| match row.kind {
                 Kind::Header => words = Some(row.topic),
                 _ => each(row),
             });
-            fed.map_err(|broken| damaged(DOING, format!("a COPY row is malformed: {broken:?}")))?;
+            fed.map_err(|broken| corrupt(DOING, format!("a COPY row is malformed: {broken:?}")))?;
         }
-        if !cutter.ended {
-            return Err(damaged(DOING, "COPY ended without its trailer"));
+        if !splitter.ended {
+            return Err(corrupt(DOING, "COPY ended without its trailer"));
         }
         if let Some(words) = words {
             return Ok(words);
@@ -435,15 +435,15 @@ mod tests {
         .concat()
     }
 
-    fn cut(bytes: &[u8], chunk: usize) -> Result<Vec<LogRow>, Broken> {
-        let (mut cutter, mut interner) = (Cutter::default(), Interner::default());
+    fn cut(bytes: &[u8], chunk: usize) -> Result<Vec<MessageRow>, DecodeError> {
+        let (mut splitter, mut interner) = (RowSplitter::default(), Interner::default());
         let mut rows = Vec::new();
         for chunk in bytes.chunks(chunk) {
-            cutter.feed(Bytes::copy_from_slice(chunk), &mut interner, |row| {
+            splitter.feed(Bytes::copy_from_slice(chunk), &mut interner, |row| {
                 rows.push(row)
             })?;
         }
-        assert!(cutter.ended, "the trailer was seen");
+        assert!(splitter.ended, "the trailer was seen");
         Ok(rows)
     }
 
@@ -490,12 +490,12 @@ mod tests {
         for at in 0..good.len() {
             let mut bad = good.clone();
             bad[at] ^= 0xff;
-            let (mut cutter, mut interner) = (Cutter::default(), Interner::default());
-            let _ = cutter.feed(Bytes::from(bad), &mut interner, |_| {});
+            let (mut splitter, mut interner) = (RowSplitter::default(), Interner::default());
+            let _ = splitter.feed(Bytes::from(bad), &mut interner, |_| {});
         }
         assert_eq!(
             cut(b"not a copy at all, but long enough", 64).unwrap_err(),
-            Broken::Malformed("the signature")
+            DecodeError::Malformed("the signature")
         );
     }
 }

@@ -6,18 +6,20 @@ use outbox_core::{PageLimit, Pending, Seq, StoreError, TopicPattern};
 
 use super::DOING;
 use super::header::Header;
-use super::rows::{Kind, LogRow, copy_rows};
+use super::rows::{Kind, MessageRow, copy_rows};
 use super::statement::{LateRequest, PageRequest, Scope};
-use crate::error::damaged;
+use crate::error::corrupt;
 use crate::paging::foreign::{self, Foreign};
-use crate::paging::reading::{Ask, Found, LateAsk, LateFound, LateRow, Log};
+use crate::paging::reading::{
+    LateQuery, LateResult, LateRow, MessageTable, RangeQuery, RangeResult,
+};
 use crate::read::one_trip::session_holds;
 use crate::read::session::PostgresSession;
 use crate::schema::routes::Routes;
 use crate::sharing::Tick;
 
 /// The reads of one page.
-pub(crate) struct SessionLog<'a> {
+pub(crate) struct PageSource<'a> {
     pub(crate) session: &'a mut PostgresSession,
     /// Messages that no route covers were counted up to here.
     pub(crate) counted: Seq,
@@ -25,22 +27,22 @@ pub(crate) struct SessionLog<'a> {
     pub(crate) has_own_rows: bool,
 }
 
-impl SessionLog<'_> {
-    /// Runs the statement for `ask`, with the payloads of `patterns`, and passes each row on.
+impl PageSource<'_> {
+    /// Runs the statement for `wanted`, with the payloads of `patterns`, and passes each row on.
     pub(crate) async fn select(
         &mut self,
-        ask: &Ask<'_>,
+        wanted: &RangeQuery<'_>,
         patterns: &[TopicPattern],
-        each: impl FnMut(LogRow) + Send,
+        each: impl FnMut(MessageRow) + Send,
     ) -> Result<Header, StoreError> {
         let holds = session_holds(self.session);
         let request = PageRequest {
             scope: scope(self.session, &holds),
-            after: ask.after,
-            bound: ask.bound,
+            after: wanted.after,
+            bound: wanted.bound,
             patterns,
-            look_up: ask.look_up,
-            limit: ask.limit,
+            look_up: wanted.look_up,
+            limit: wanted.limit,
         };
         self.copy(&request.copy(), each).await
     }
@@ -49,7 +51,7 @@ impl SessionLog<'_> {
     async fn copy(
         &mut self,
         sql: &str,
-        each: impl FnMut(LogRow) + Send,
+        each: impl FnMut(MessageRow) + Send,
     ) -> Result<Header, StoreError> {
         let session = &mut *self.session;
         let watch = session.connected_for_page().await?;
@@ -63,17 +65,17 @@ impl SessionLog<'_> {
         Ok(header)
     }
 
-    /// Reads `ask` for this session only.
-    async fn alone(&mut self, ask: &Ask<'_>) -> Result<Found, StoreError> {
+    /// Reads `wanted` for this session only.
+    async fn alone(&mut self, wanted: &RangeQuery<'_>) -> Result<RangeResult, StoreError> {
         let routes = self.session.routes.clone();
-        let mut rows = Rows::new(ask.after, ask.bound, ask.limit, self.counted);
-        let patterns = routes.patterns_at(ask.after + 1);
+        let mut rows = Rows::new(wanted.after, wanted.bound, wanted.limit, self.counted);
+        let patterns = routes.patterns_at(wanted.after + 1);
         let header = self
-            .select(ask, &patterns, |row| rows.take(row, &routes))
+            .select(wanted, &patterns, |row| rows.take(row, &routes))
             .await?;
         self.session.member.read_alone();
         self.has_own_rows = true;
-        rows.found(header, !ask.look_up.is_empty())
+        rows.found(header, !wanted.look_up.is_empty())
     }
 }
 
@@ -85,32 +87,32 @@ fn scope<'a>(session: &'a PostgresSession, session_holds: &'a str) -> Scope<'a> 
     }
 }
 
-impl Log for SessionLog<'_> {
-    async fn stretch(&mut self, ask: &Ask<'_>) -> Result<Found, StoreError> {
-        match self.shared(ask).await? {
+impl MessageTable for PageSource<'_> {
+    async fn read_range(&mut self, wanted: &RangeQuery<'_>) -> Result<RangeResult, StoreError> {
+        match self.shared(wanted).await? {
             Some(found) => Ok(found),
-            None => self.alone(ask).await,
+            None => self.alone(wanted).await,
         }
     }
 
-    async fn late(&mut self, ask: &LateAsk<'_>) -> Result<LateFound, StoreError> {
+    async fn late(&mut self, wanted: &LateQuery<'_>) -> Result<LateResult, StoreError> {
         self.has_own_rows = true;
         let session = &*self.session;
         let holds = session_holds(session);
         // The destination's topics must be the same throughout the range.
-        let hi = ask.hi.min(session.routes.same_until(ask.lo));
+        let hi = wanted.hi.min(session.routes.same_until(wanted.lo));
         let request = LateRequest {
             scope: scope(session, &holds),
-            ask: &LateAsk { hi, ..*ask },
-            patterns: &session.routes.patterns_at(ask.lo),
+            wanted: &LateQuery { hi, ..*wanted },
+            patterns: &session.routes.patterns_at(wanted.lo),
         };
         let copy = request.copy();
         let mut rows = Vec::new();
         let header = self.copy(&copy, |row| rows.push(row.into_late())).await?;
         let cut = header.first_cut();
-        Ok(LateFound {
+        Ok(LateResult {
             rows,
-            cut: cut.or((hi < ask.hi).then_some(hi)),
+            cut: cut.or((hi < wanted.hi).then_some(hi)),
         })
     }
 }
@@ -143,7 +145,7 @@ impl Rows {
         }
     }
 
-    fn take(&mut self, row: LogRow, routes: &Routes) {
+    fn take(&mut self, row: MessageRow, routes: &Routes) {
         match row.kind {
             Kind::LookedUp => {
                 // The routes may have differed at an earlier seq, so each row is checked.
@@ -151,11 +153,11 @@ impl Rows {
                 row.message = row.message.filter(|m| routes.ours(m.seq, &m.topic));
                 self.looked_up.push(row);
             }
-            _ => self.stretch(row),
+            _ => self.read_range(row),
         }
     }
 
-    fn stretch(&mut self, row: LogRow) {
+    fn read_range(&mut self, row: MessageRow) {
         let seq = row.seq;
         if seq > self.last + 1 {
             self.missing.push((self.last + 1, seq - 1));
@@ -170,13 +172,13 @@ impl Rows {
         }
     }
 
-    fn found(self, header: Header, looks_up: bool) -> Result<Found, StoreError> {
+    fn found(self, header: Header, looks_up: bool) -> Result<RangeResult, StoreError> {
         if self.disordered {
-            return Err(damaged(DOING, "rows came out of order"));
+            return Err(corrupt(DOING, "rows came out of order"));
         }
         let whole = !looks_up || header.first_cut().is_none();
         let cut = header.last_is_cut();
-        Ok(Found {
+        Ok(RangeResult {
             snapshot: header.snapshot,
             insert_lsn: header.insert_lsn,
             flush_lsn: header.flush_lsn,

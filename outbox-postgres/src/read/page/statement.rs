@@ -10,8 +10,8 @@ use outbox_migrations::{in_schema, quote_literal};
 
 use super::header::Header;
 use super::rows::COLUMNS;
-use crate::paging::reading::LateAsk;
-use crate::paging::unread::ToCome;
+use crate::paging::reading::LateQuery;
+use crate::paging::unread::Unread;
 
 /// The schema, session and server that a statement is built for.
 #[derive(Clone, Copy)]
@@ -51,11 +51,11 @@ impl PageRequest<'_> {
         let singles = (!self.look_up.is_empty()).then(singles);
         singles
             .into_iter()
-            .chain([self.stretch(predicate)])
+            .chain([self.range_arm(predicate)])
             .collect()
     }
 
-    fn stretch(&self, predicate: String) -> Arm {
+    fn range_arm(&self, predicate: String) -> Arm {
         Arm {
             kind: 2,
             predicate,
@@ -68,7 +68,7 @@ impl PageRequest<'_> {
 /// A request to re-read the rows of a range that became visible between two snapshots.
 pub(crate) struct LateRequest<'a> {
     pub(crate) scope: Scope<'a>,
-    pub(crate) ask: &'a LateAsk<'a>,
+    pub(crate) wanted: &'a LateQuery<'a>,
     /// The destination's topics in that range.
     pub(crate) patterns: &'a [TopicPattern],
 }
@@ -76,15 +76,15 @@ pub(crate) struct LateRequest<'a> {
 impl LateRequest<'_> {
     /// The statement. A message's xid is that of its transaction, never of a savepoint's.
     pub(crate) fn copy(&self) -> String {
-        let LateAsk { lo, hi, .. } = self.ask;
-        let predicate = match self.ask.since {
+        let LateQuery { lo, hi, .. } = self.wanted;
+        let predicate = match self.wanted.since {
             // A snapshot of another cluster means nothing here, so every row is read.
             None => format!("m.seq >= {lo} and m.seq <= {hi}"),
             Some(since) => format!(
                 "m.seq >= {lo} and m.seq <= {hi} \
                  and not pg_visible_in_snapshot(m.xid, '{since}') \
                  and pg_visible_in_snapshot(m.xid, '{}')",
-                self.ask.until
+                self.wanted.until
             ),
         };
         let arm = Arm {
@@ -93,7 +93,7 @@ impl LateRequest<'_> {
             ours: ours(self.patterns),
             rows_max: hi - lo + 1,
         };
-        self.scope.copy(&[arm], self.ask.limit)
+        self.scope.copy(&[arm], self.wanted.limit)
     }
 }
 
@@ -128,8 +128,8 @@ impl Scope<'_> {
         let mut ctes = Vec::new();
         let mut cuts = Vec::new();
         let mut selects = Vec::new();
-        for (place, arm) in arms.iter().enumerate() {
-            let name = format!("cut_{place}");
+        for (index, arm) in arms.iter().enumerate() {
+            let name = format!("cut_{index}");
             if arm.needs_cut(limit) {
                 ctes.push(format!("{name} as materialized ({})", arm.cut(limit)));
                 cuts.push(format!(
@@ -268,7 +268,7 @@ pub(crate) fn seqs_predicate(seqs: &[Seq]) -> String {
 
 /// The tables that can hold a message. `kept` has those that outlive their partition. A message may
 /// be in both for a while.
-const PLACES: [&str; 2] = ["message", "kept"];
+const TABLES: [&str; 2] = ["message", "kept"];
 
 /// Rows of these seqs, wherever they are.
 pub(crate) fn copy_seqs(schema: &str, seqs: &[Seq]) -> String {
@@ -300,7 +300,7 @@ pub(crate) fn lengths_of_key(
     destination: &str,
     key: &KeyRef,
     (from, through): (Seq, Seq),
-    to_come: &ToCome<'_>,
+    unread: &Unread<'_>,
     rows: usize,
 ) -> String {
     let predicate = format!(
@@ -315,7 +315,7 @@ pub(crate) fn lengths_of_key(
     let all = format!(
         "{lengths} from {{schema}}.message m where {predicate}{} \
          union all {lengths} from {{schema}}.kept m where {predicate}",
-        to_come.left_out()
+        unread.left_out()
     );
     let text = format!("select distinct seq, bytes from ({all}) found order by seq limit {rows}");
     // The key is inserted last, because it is user input and may resemble a placeholder.
@@ -323,8 +323,8 @@ pub(crate) fn lengths_of_key(
 }
 
 fn everywhere(select: &str, predicate: &str) -> String {
-    PLACES
-        .map(|place| format!("{select} from {{schema}}.{place} m where {predicate}"))
+    TABLES
+        .map(|table| format!("{select} from {{schema}}.{table} m where {predicate}"))
         .join(" union all ")
 }
 
@@ -401,7 +401,7 @@ mod tests {
             topic: "t".into(),
             key: "{schema}'{key}".into(),
         };
-        let sql = lengths_of_key("outbox", "d", &key, (1, 2), &ToCome::default(), 10);
+        let sql = lengths_of_key("outbox", "d", &key, (1, 2), &Unread::default(), 10);
         assert!(sql.contains("m.key = '{schema}''{key}'"), "{sql}");
     }
 
@@ -414,7 +414,7 @@ mod tests {
     #[test]
     fn late_rows_are_those_between_two_snapshots() {
         let (since, until) = ("5:5:".parse().unwrap(), "9:9:".parse().unwrap());
-        let mut ask = LateAsk {
+        let mut wanted = LateQuery {
             lo: 3,
             hi: 9,
             since: Some(&since),
@@ -422,21 +422,21 @@ mod tests {
             limit: PageLimit::default(),
         };
         let scope = request(&[], &[]).scope;
-        let copy = |ask: &LateAsk<'_>| {
+        let copy = |wanted: &LateQuery<'_>| {
             LateRequest {
                 scope,
-                ask,
+                wanted,
                 patterns: &[],
             }
             .copy()
         };
-        let text = copy(&ask);
+        let text = copy(&wanted);
         assert!(text.contains("m.seq >= 3 and m.seq <= 9 and not"), "{text}");
         assert!(
             text.contains("pg_visible_in_snapshot(m.xid, '9:9:')"),
             "{text}"
         );
-        ask.since = None;
-        assert!(!copy(&ask).contains("pg_visible"), "nothing is known");
+        wanted.since = None;
+        assert!(!copy(&wanted).contains("pg_visible"), "nothing is known");
     }
 }

@@ -16,7 +16,7 @@ use sqlx::{Executor, Row};
 use tokio::time::Instant;
 
 use super::BEGIN;
-use super::endpoint::Route;
+use super::endpoint::Endpoint;
 
 /// How long the counts of a server are reused. It adds to the time until a change is noticed.
 const REUSE: Duration = Duration::from_secs(4);
@@ -65,12 +65,12 @@ impl Counter {
     }
 
     /// Returns whether the server still has this count. Any doubt or failure gives `false`.
-    pub(super) async fn is_current(&self, route: &Route) -> bool {
+    pub(super) async fn is_current(&self, endpoint: &Endpoint) -> bool {
         let mut sample = self.sample.lock().await;
         if sample.as_ref().is_none_or(|(at, _)| at.elapsed() >= REUSE) {
             let began = Instant::now();
             // The visit that follows a failure reports its cause.
-            let Some(counts) = self.read_all(route).await else {
+            let Some(counts) = self.read_all(endpoint).await else {
                 return false;
             };
             *sample = Some((began, counts));
@@ -79,13 +79,13 @@ impl Counter {
         counts.and_then(|counts| counts.get(&self.database)) == Some(&self.inserted)
     }
 
-    async fn read_all(&self, route: &Route) -> Option<HashMap<Oid, i64>> {
-        let mut short = route.open().await.ok()?;
+    async fn read_all(&self, endpoint: &Endpoint) -> Option<HashMap<Oid, i64>> {
+        let mut short = endpoint.open().await.ok()?;
         let sql = format!("{BEGIN}; select {COLUMNS} from pg_database d where {QUIET}; commit");
         let rows = short.connection.fetch_all(sqlx::AssertSqlSafe(sql)).await;
         // After a failure it is dropped in its transaction, which a pooler does not reuse either.
         let rows = rows.ok()?;
-        route.close(short).await;
+        endpoint.close(short).await;
         let count = |row: &PgRow| {
             let is_same_server = row.try_get::<&str, _>(0).ok()? == self.started;
             is_same_server.then_some((row.try_get(1).ok()?, row.try_get(2).ok()?))

@@ -12,21 +12,21 @@ use crate::connect::{Connector, pooler};
 
 /// Opens connections to one database.
 #[derive(Debug)]
-pub(super) struct Route {
+pub(super) struct Endpoint {
     connector: Connector,
     declares_pooler: bool,
     /// When it was last tested for a pooler, and whether it has one.
     detected: Mutex<Option<(Instant, bool)>>,
 }
 
-/// A connection that ends with [`Route::close`].
-pub(super) struct Short {
+/// A connection that ends with [`Endpoint::close`].
+pub(super) struct ShortConnection {
     pub(super) connection: PgConnection,
     pub(super) options: PgConnectOptions,
     began: Instant,
 }
 
-impl Route {
+impl Endpoint {
     pub(super) fn new(connector: Connector, is_pooled: bool) -> Self {
         Self {
             declares_pooler: is_pooled || connector.declares_pooler(),
@@ -35,10 +35,10 @@ impl Route {
         }
     }
 
-    pub(super) async fn open(&self) -> Result<Short, StoreError> {
+    pub(super) async fn open(&self) -> Result<ShortConnection, StoreError> {
         let began = Instant::now();
         let (connection, options) = self.connector.connect().await?;
-        Ok(Short {
+        Ok(ShortConnection {
             connection,
             options,
             began,
@@ -46,7 +46,7 @@ impl Route {
     }
 
     /// Closes a connection that is in no transaction.
-    pub(super) async fn close(&self, mut short: Short) {
+    pub(super) async fn close(&self, mut short: ShortConnection) {
         if self.has_pooler(&mut short).await {
             pooler::release(&self.connector, vec![short.connection], short.began, 1).await;
         } else {
@@ -54,7 +54,7 @@ impl Route {
         }
     }
 
-    async fn has_pooler(&self, short: &mut Short) -> bool {
+    async fn has_pooler(&self, short: &mut ShortConnection) -> bool {
         if self.declares_pooler {
             return true;
         }

@@ -31,10 +31,10 @@ use crate::connect::pool::read_only;
 use crate::connect::{ConnectionSettings, Connector};
 use crate::error::OrStoreError;
 use crate::handle::{PostgresOptions, check_schema_name};
-use crate::schema::role::{RELAY, Takes};
+use crate::schema::role::{NeedsRole, RELAY};
 use crate::schema::version;
 use counters::Counter;
-use endpoint::Route;
+use endpoint::Endpoint;
 use progress::Progress;
 use state::State;
 
@@ -54,14 +54,14 @@ const BEGIN: &str = "begin isolation level read committed; \
 /// a pooler close the one that it opened for a visit.
 #[derive(Debug)]
 pub struct PostgresVisitor {
-    route: Route,
+    endpoint: Endpoint,
     schema: String,
-    known: Mutex<Option<Known>>,
+    known: Mutex<Option<Findings>>,
 }
 
 /// What earlier visits have found.
 #[derive(Clone, Debug)]
-struct Known {
+struct Findings {
     /// A schema that was dropped and created again has another OID.
     namespace: Oid,
     since: Instant,
@@ -81,7 +81,7 @@ impl PostgresVisitor {
         check_schema_name(&options.schema)?;
         let connector = Connector::new(&options.url)?.with_settings(&settings);
         Ok(Self {
-            route: Route::new(connector, options.pooled),
+            endpoint: Endpoint::new(connector, options.pooled),
             schema: options.schema,
             known: Mutex::default(),
         })
@@ -93,7 +93,7 @@ impl PostgresVisitor {
     pub async fn is_unchanged(&self) -> bool {
         let counter = self.known().as_ref().map(|known| known.counter.clone());
         match counter {
-            Some(counter) => counter.is_current(&self.route).await,
+            Some(counter) => counter.is_current(&self.endpoint).await,
             None => false,
         }
     }
@@ -126,7 +126,7 @@ impl PostgresVisitor {
     }
 
     /// Begins the transaction, and checks from the catalogs alone that the schema may be read.
-    async fn begin(&self, connection: &mut PgConnection) -> Result<Known, StoreError> {
+    async fn begin(&self, connection: &mut PgConnection) -> Result<Findings, StoreError> {
         let sql = format!(
             "{BEGIN}; select to_regnamespace({})::oid, current_setting('transaction_read_only'), \
              current_setting('is_superuser'), current_setting('role'), {} \
@@ -144,10 +144,10 @@ impl PostgresVisitor {
         let namespace: Option<Oid> = row.try_get(0).or_store(DOING)?;
         let namespace = namespace.ok_or_else(|| version::missing(&self.schema))?;
         let counter = Counter::of(&row, 4).or_store(DOING)?;
-        let is_recent = |known: &Known| known.since.elapsed() < REUSE_MAX;
+        let is_recent = |known: &Findings| known.since.elapsed() < REUSE_MAX;
         let known = self.known().clone().filter(is_recent);
         let known = known.filter(|known| known.namespace == namespace);
-        let mut known = known.unwrap_or_else(|| Known {
+        let mut known = known.unwrap_or_else(|| Findings {
             namespace,
             since: Instant::now(),
             is_trusted: false,
@@ -158,14 +158,14 @@ impl PostgresVisitor {
         // A superuser that has set another role can reset it.
         let may_be_superuser = setting(2)? != "off" || setting(3)? != "none";
         if may_be_superuser && !known.is_trusted {
-            version::trust(&self.schema, connection, None).await?;
-            version::refuse_strangers(&self.schema, connection).await?;
+            version::reject_untrusted_members(&self.schema, connection, None).await?;
+            version::reject_untrusted_objects(&self.schema, connection).await?;
             known.is_trusted = true;
         }
         Ok(known)
     }
 
-    fn known(&self) -> MutexGuard<'_, Option<Known>> {
+    fn known(&self) -> MutexGuard<'_, Option<Findings>> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -175,13 +175,15 @@ impl PostgresVisitor {
 impl Visitable for PostgresVisitor {
     async fn visit(&self, instance: &str, valid_for: Duration) -> Result<Visit, StoreError> {
         check_instance(instance)?;
-        let mut short = self.route.open().await?;
+        let mut short = self.endpoint.open().await?;
         let visit = self.visit_on(&mut short.connection, instance, valid_for);
-        let visit = visit.await.takes_as(RELAY, short.options.get_username());
+        let visit = visit
+            .await
+            .needs_role_for(RELAY, short.options.get_username());
         if visit.is_err() {
             short.connection.execute("rollback").await.ok();
         }
-        self.route.close(short).await;
+        self.endpoint.close(short).await;
         visit
     }
 }

@@ -9,7 +9,7 @@ use sqlx::{AssertSqlSafe, Executor, PgConnection, Row};
 
 use super::DOING;
 use crate::error::OrStoreError;
-use crate::schema::admin_db::Desk;
+use crate::schema::admin_db::AdminDb;
 use crate::sql::{self, VISITORS};
 
 /// Records a visit, commits it, and returns the valid records and whether its row is new. This is
@@ -39,13 +39,13 @@ pub(super) async fn commit(
 }
 
 /// Returns the valid records. A standby cannot read an unlogged table, and returns none.
-pub(crate) async fn visitors(desk: &Desk<'_>) -> Result<Vec<Visitor>, StoreError> {
-    let mut tx = desk.begin().await?;
+pub(crate) async fn visitors(db: &AdminDb<'_>) -> Result<Vec<Visitor>, StoreError> {
+    let mut tx = db.begin().await?;
     let read = async {
         let is_standby = tx.fetch_one("select pg_is_in_recovery()").await?;
         let rows = match is_standby.try_get(0)? {
             true => Vec::new(),
-            false => desk.query(VISITORS).fetch_all(&mut *tx).await?,
+            false => db.query(VISITORS).fetch_all(&mut *tx).await?,
         };
         tx.commit().await?;
         valid(&rows)

@@ -13,7 +13,7 @@ use sqlx::{AssertSqlSafe, Either, Executor, PgConnection, Row};
 
 use super::DOING;
 use crate::enqueue::timers::due_in;
-use crate::error::{OrStoreError, damaged, store_error};
+use crate::error::{OrStoreError, corrupt, store_error};
 use crate::schema::{history, version};
 use crate::sql::{self, TIMER_NEXT};
 
@@ -65,7 +65,7 @@ impl State {
             [_, _, sequence, destinations, leases, timer] if sequence.len() == 1 => {
                 Self::from_rows(&sequence[0], destinations, leases, timer.first()).or_store(DOING)
             }
-            _ => Err(damaged(DOING, "the message sequence is not a sequence")),
+            _ => Err(corrupt(DOING, "the message sequence is not a sequence")),
         }
     }
 

@@ -12,7 +12,7 @@ use outbox_core::{PageLimit, Pending, Seq, limits};
 use super::Tick;
 use super::budget::Budget;
 use crate::paging::foreign;
-use crate::paging::reading::{Ask, Found, LateRow};
+use crate::paging::reading::{LateRow, RangeQuery, RangeResult};
 use crate::paging::snapshot::Snapshot;
 
 /// The memory of a row beside its topic, key, headers and payload, with the map's unused slots.
@@ -171,30 +171,30 @@ impl Cache {
             .any(|view| is_new(view) || continues(view))
     }
 
-    /// Builds the response to `ask`, if the cache holds one that is new to `reader`.
+    /// Builds the response to `wanted`, if the cache holds one that is new to `reader`.
     ///
     /// Only the messages that are `ours` count against the limit. Unrouted rows above `counted` are
     /// reported as foreign.
     pub(crate) fn serve(
         &self,
         reader: &mut Reader,
-        ask: &Ask<'_>,
+        wanted: &RangeQuery<'_>,
         ours: impl Fn(Seq, &str) -> bool,
         counted: Seq,
-    ) -> Option<Found> {
+    ) -> Option<RangeResult> {
         for view in self.views.iter().rev() {
             let is_new = view.began > reader.horizon;
             if !is_new && reader.view != Some(view.began) {
                 continue;
             }
-            let lens = Lens {
+            let session_view = SessionView {
                 rows: &self.rows,
                 view,
                 opened: reader.opened,
                 ours: &ours,
             };
-            let useful = |found: &Found| found.last > ask.after || is_new && !found.cut;
-            if let Some(found) = lens.page(ask, counted).filter(useful) {
+            let useful = |found: &RangeResult| found.last > wanted.after || is_new && !found.cut;
+            if let Some(found) = session_view.page(wanted, counted).filter(useful) {
                 (reader.horizon, reader.view) = (view.ended, Some(view.began));
                 return Some(found);
             }
@@ -202,31 +202,31 @@ impl Cache {
         None
     }
 
-    /// Returns what a statement must read for `ask`: the seqs between cached rows, and the range
+    /// Returns what a statement must read for `wanted`: the seqs between cached rows, and the range
     /// after them unless they fill the page.
     pub(crate) fn lacking(
         &self,
         reader: &Reader,
-        ask: &Ask<'_>,
+        wanted: &RangeQuery<'_>,
         ours: impl Fn(Seq, &str) -> bool,
     ) -> Lacking {
         let usable = |Cached { row, began, .. }: &Cached| {
             *began > reader.opened && (row.message.is_some() || !ours(row.seq, &row.topic))
         };
         let absent = |seq: &&Seq| !self.rows.get(seq).is_some_and(usable);
-        let mut look_up: Vec<Seq> = ask.look_up.iter().filter(absent).copied().collect();
-        let (mut after, mut rows) = (ask.after, 0);
-        for cached in within(&self.rows, ask).take_while(|cached| usable(cached)) {
+        let mut look_up: Vec<Seq> = wanted.look_up.iter().filter(absent).copied().collect();
+        let (mut after, mut rows) = (wanted.after, 0);
+        for cached in within(&self.rows, wanted).take_while(|cached| usable(cached)) {
             if look_up.len() as Seq + cached.row.seq - after > LOOK_UP_MAX as Seq {
                 break;
             }
             look_up.extend(after + 1..cached.row.seq);
             (after, rows) = (cached.row.seq, rows + 1);
         }
-        let is_full = rows >= ask.limit.rows.min(SPAN_ROWS_MAX);
+        let is_full = rows >= wanted.limit.rows.min(SPAN_ROWS_MAX);
         Lacking {
             after,
-            bound: if is_full { after } else { ask.bound },
+            bound: if is_full { after } else { wanted.bound },
             look_up,
         }
     }
@@ -282,10 +282,13 @@ impl Row {
     }
 }
 
-/// The cached rows in the range of `ask`, as far as one page reaches.
-fn within<'a>(rows: &'a BTreeMap<Seq, Cached>, ask: &Ask<'_>) -> impl Iterator<Item = &'a Cached> {
-    let bound = ask.bound;
-    let rows = rows.range(ask.after + 1..).map(|(_, cached)| cached);
+/// The cached rows in the range of `wanted`, as far as one page reaches.
+fn within<'a>(
+    rows: &'a BTreeMap<Seq, Cached>,
+    wanted: &RangeQuery<'_>,
+) -> impl Iterator<Item = &'a Cached> {
+    let bound = wanted.bound;
+    let rows = rows.range(wanted.after + 1..).map(|(_, cached)| cached);
     rows.take_while(move |cached| cached.row.seq <= bound)
         .take(SPAN_ROWS_MAX)
 }
@@ -316,34 +319,34 @@ fn missing(asked: &Lacking, found: &[Seq], cut: bool) -> Vec<(Seq, Seq)> {
 }
 
 /// The cache as one session sees it in one snapshot.
-struct Lens<'a, F> {
+struct SessionView<'a, F> {
     rows: &'a BTreeMap<Seq, Cached>,
     view: &'a View,
     opened: Tick,
     ours: &'a F,
 }
 
-impl<F: Fn(Seq, &str) -> bool> Lens<'_, F> {
+impl<F: Fn(Seq, &str) -> bool> SessionView<'_, F> {
     fn shows(&self, cached: &Cached) -> bool {
         cached.began > self.opened && self.view.shows(cached)
     }
 
     /// Returns `None` if a seq to look up is unknown.
-    fn page(&self, ask: &Ask<'_>, counted: Seq) -> Option<Found> {
-        let looked_up = self.look_up(ask.look_up)?;
-        let mut found = Found {
+    fn page(&self, wanted: &RangeQuery<'_>, counted: Seq) -> Option<RangeResult> {
+        let looked_up = self.look_up(wanted.look_up)?;
+        let mut found = RangeResult {
             snapshot: self.view.snapshot.clone(),
             insert_lsn: self.view.insert_lsn,
             flush_lsn: self.view.flush_lsn,
-            looked_up: fits(&looked_up, ask.limit).then_some(looked_up),
+            looked_up: fits(&looked_up, wanted.limit).then_some(looked_up),
             messages: Vec::new(),
             missing: Vec::new(),
-            last: ask.after,
+            last: wanted.after,
             cut: false,
             foreign: BTreeMap::new(),
         };
-        self.fill(&mut found, ask, counted);
-        found.cut = found.last < ask.bound && !self.view.lacks(found.last + 1, ask.bound);
+        self.fill(&mut found, wanted, counted);
+        found.cut = found.last < wanted.bound && !self.view.lacks(found.last + 1, wanted.bound);
         Some(found)
     }
 
@@ -369,9 +372,9 @@ impl<F: Fn(Seq, &str) -> bool> Lens<'_, F> {
     }
 
     /// Adds rows until the limit is reached or a seq is unknown.
-    fn fill(&self, found: &mut Found, ask: &Ask<'_>, counted: Seq) {
+    fn fill(&self, found: &mut RangeResult, wanted: &RangeQuery<'_>, counted: Seq) {
         let mut bytes = 0;
-        for Cached { row, .. } in within(self.rows, ask).filter(|cached| self.shows(cached)) {
+        for Cached { row, .. } in within(self.rows, wanted).filter(|cached| self.shows(cached)) {
             let gap = (row.seq > found.last + 1).then_some((found.last + 1, row.seq - 1));
             if gap.is_some_and(|(lo, hi)| !self.view.lacks(lo, hi)) {
                 return;
@@ -379,7 +382,8 @@ impl<F: Fn(Seq, &str) -> bool> Lens<'_, F> {
             if (self.ours)(row.seq, &row.topic) {
                 let Some(message) = &row.message else { return };
                 bytes += message.payload.len();
-                let is_full = found.messages.len() >= ask.limit.rows || bytes > ask.limit.bytes;
+                let is_full =
+                    found.messages.len() >= wanted.limit.rows || bytes > wanted.limit.bytes;
                 if is_full && !found.messages.is_empty() {
                     return;
                 }

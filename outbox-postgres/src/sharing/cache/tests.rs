@@ -2,7 +2,7 @@
 
 use outbox_core::{PageLimit, Pending, Seq};
 
-use crate::paging::reading::{Ask, message};
+use crate::paging::reading::{RangeQuery, message};
 use crate::sharing::{Cache, Fetched, Lacking, Reader, Row, Tick};
 
 static MEGABYTE: [u8; 1 << 20] = [0; 1 << 20];
@@ -35,8 +35,8 @@ fn read(cache: &mut Cache, (after, bound): (Seq, Seq), seqs: &[Seq], passed: Seq
     cache.insert(&asked, fetched, passed);
 }
 
-fn ask(after: Seq, bound: Seq) -> Ask<'static> {
-    Ask {
+fn wanted(after: Seq, bound: Seq) -> RangeQuery<'static> {
+    RangeQuery {
         after,
         bound,
         look_up: &[],
@@ -45,7 +45,7 @@ fn ask(after: Seq, bound: Seq) -> Ask<'static> {
 }
 
 fn served(cache: &Cache, mut reader: Reader, after: Seq) -> Option<Vec<Seq>> {
-    let found = cache.serve(&mut reader, &ask(after, 1_000), |_, _| true, 0)?;
+    let found = cache.serve(&mut reader, &wanted(after, 1_000), |_, _| true, 0)?;
     Some(found.messages.iter().map(|m| m.seq).collect())
 }
 
@@ -78,7 +78,7 @@ fn seqs_that_only_an_older_snapshot_lacked_must_be_looked_up() {
     read(&mut cache, (5, 6), &[6], 0);
     assert_eq!(served(&cache, reader, 0), None);
     assert_eq!(served(&cache, reader, 1), Some(vec![2, 3]));
-    let lacking = cache.lacking(&reader, &ask(0, 9), |_, _| true);
+    let lacking = cache.lacking(&reader, &wanted(0, 9), |_, _| true);
     assert_eq!((lacking.after, lacking.bound), (6, 9));
     assert_eq!(lacking.look_up, [1, 4]);
 }

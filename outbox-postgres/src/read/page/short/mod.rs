@@ -13,9 +13,9 @@ use sqlx::{AssertSqlSafe, SqlSafeStr};
 use super::DOING;
 use super::cached::{limit_for, share};
 use super::header::Header;
-use super::rows::{Kind, LogRow};
+use super::rows::{Kind, MessageRow};
 use crate::error::OrStoreError;
-use crate::paging::reading::Ask;
+use crate::paging::reading::RangeQuery;
 use crate::read::one_trip;
 use crate::read::session::PostgresSession;
 use crate::schema::recovery::went_back;
@@ -47,7 +47,7 @@ fn reach(lacking: &Lacking, rows: usize) -> Option<Seq> {
 pub(crate) async fn read_ahead(session: &mut PostgresSession) -> Result<Option<bool>, StoreError> {
     let (after, limit) = (session.reading.position(), session.limit);
     let floor = window_start(after + 1);
-    let lacking = session.member.lacking(&Ask {
+    let lacking = session.member.lacking(&RangeQuery {
         after,
         bound: session.sequence.taken,
         look_up: &session.reading.look_up(floor, session.now()),
@@ -64,8 +64,8 @@ pub(crate) async fn fetch(
     limit: PageLimit,
 ) -> Result<Option<bool>, StoreError> {
     let after = lacking.after;
-    let company = session.member.company(after, after + SEQS_MAX as Seq);
-    let limit = limit_for(company.sessions, limit);
+    let audience = session.member.audience(after, after + SEQS_MAX as Seq);
+    let limit = limit_for(audience.sessions, limit);
     let Some(reach) = reach(lacking, limit.rows) else {
         return Ok(None);
     };
@@ -73,14 +73,14 @@ pub(crate) async fn fetch(
         after,
         reach,
         look_up: &lacking.look_up,
-        patterns: &company.patterns,
+        patterns: &audience.patterns,
         bytes: i64::try_from(limit.bytes).unwrap_or(i64::MAX),
         wal: session.wal,
     };
     let (began, taken_before) = (Tick::now(), session.sequence.taken);
     let (mut facts, mut rows) = (None, Vec::new());
     for row in select(session, &request).await? {
-        let row = LogRow::decode(&row, &mut session.interner)?;
+        let row = MessageRow::decode(&row, &mut session.interner)?;
         match row.kind {
             Kind::Header => facts = Some(row.topic),
             _ => rows.push(row.into_cached()),
@@ -98,7 +98,7 @@ pub(crate) async fn fetch(
     }
     let has_rows = !rows.is_empty();
     let read = lacking.read_ahead(reach, taken_before);
-    share(session, &read, &company, began, header, rows).await?;
+    share(session, &read, &audience, began, header, rows).await?;
     // A page that ends at `proven` needs no further statement. A backlog needs one anyway.
     let last = if taken > reach { taken } else { proven };
     session.sequence.advance(last, taken);

@@ -75,7 +75,7 @@ impl ShortRequest<'_> {
     fn select(&self, schema: &str, terms: Terms) -> String {
         let table = format!("{}.message", quote_identifier(schema));
         let (range, limit, holds) = (terms.range, terms.bytes, terms.session_holds);
-        let stretch = columns(2, ours(self.patterns).as_deref());
+        let range_columns = columns(2, ours(self.patterns).as_deref());
         let look_up = terms.look_up.map_or(String::new(), |seqs| {
             let columns = columns(1, None);
             format!("union all select {columns} from {table} m where {seqs}")
@@ -90,7 +90,7 @@ impl ShortRequest<'_> {
         };
         format!(
             "with found (kind, seq, id, topic, key, payload) as materialized ( \
-                 select {stretch} from {table} m where {range} {look_up}), \
+                 select {range_columns} from {table} m where {range} {look_up}), \
              facts as materialized ( \
                  select sum(octet_length(payload)) <= {limit} as fits, {position} as lsn from found) \
              select * from found where (select fits from facts) is not false \
