@@ -9,8 +9,8 @@ use crate::once::Transactions;
 use crate::options::Options;
 use crate::producer::topic_problem;
 
-/// Connects on its own, beside whatever is being published. Also checks the topics and subjects that
-/// are known before there is a message.
+/// Uses a connection of its own, so publishing can continue. Also checks the topics and subjects
+/// that are known before there is a message.
 pub(crate) async fn check(options: &Options) -> Result<(), CheckError> {
     match &options.avro {
         Some(avro) => tokio::try_join!(check_cluster(options), avro.check()).map(drop),

@@ -1,4 +1,4 @@
-//! Publishes to Apache Kafka and whatever speaks its protocol, and consumes from it.
+//! Publishes to Apache Kafka and compatible brokers, and consumes from them.
 //!
 //! - `options`: from an address to checked options.
 //! - `publish`: the [`Broker`]; `once`: the same in transactions, for `exactly_once = true`.

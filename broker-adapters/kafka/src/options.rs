@@ -16,11 +16,11 @@ use crate::producer::Compression;
 
 /// The `client.id`, to which quotas can apply.
 pub(crate) const CLIENT_ID: &str = "outbox";
-/// Where Kafka listens unless an address says otherwise.
+/// Kafka's default port.
 const PORT: u16 = 9092;
 /// Longest name of a topic, in Kafka.
 const TOPIC_BYTES_MAX: usize = 249;
-/// What stands for the destination in the option `positions`.
+/// The placeholder for the destination's name in the option `positions`.
 const DESTINATION: &str = "{destination}";
 const MECHANISMS: [&str; 5] = [
     "PLAIN",
@@ -144,7 +144,7 @@ pub(crate) const OPTIONS: &[OptionHelp] = &[
     Tls::OPTIONS[2],
 ];
 
-/// What an address says, checked.
+/// The validated options of an address.
 #[derive(Clone)]
 pub(crate) struct Options {
     pub naming: Naming,
@@ -215,12 +215,13 @@ impl Options {
         Cluster::new(self.dialer.clone())
     }
 
-    /// For a client that asks and reads.
+    /// Returns the librdkafka configuration for metadata requests and reads.
     pub fn client(&self) -> ClientConfig {
         self.connection.clone()
     }
 
-    /// For a member of `group` that is told where to read, and never jumps by itself.
+    /// Returns the configuration of a member of `group`. It seeks explicitly, and never resets its
+    /// offset by itself.
     pub fn consumer(&self, group: &str) -> ClientConfig {
         let positions = self
             .positions
@@ -235,7 +236,7 @@ impl Options {
             .set("isolation.level", "read_committed")
             .set("session.timeout.ms", "10000")
             .set("queued.max.messages.kbytes", "16384")
-            // Nobody means these by `*`.
+            // A subscription to `*` must not include these topics.
             .set(
                 "topic.blacklist",
                 format!("^__.*,^{positions}$,^{positions}\\.store\\..*"),
@@ -243,11 +244,12 @@ impl Options {
         config
     }
 
-    /// For somebody who is told what to read, is no member of any group, and commits nothing.
+    /// Returns the configuration of a consumer that is assigned its partitions, joins no group, and
+    /// commits nothing.
     pub fn onlooker(&self) -> ClientConfig {
         let mut config = self.client();
         config
-            // The client wants a name before it reads. No server hears of a group by it.
+            // librdkafka requires a group ID before it reads. No broker learns of this group.
             .set("group.id", "outbox-onlooker")
             .set("enable.auto.commit", "false")
             .set("enable.auto.offset.store", "false")
@@ -259,15 +261,14 @@ impl Options {
         config
     }
 
-    /// How names begin of topics that remember what was published: whoever could write there could have messages taken
-    /// for sent.
+    /// Returns the name prefix of the positions topics. A client that can write there can make the
+    /// relay skip messages as already sent.
     pub fn positions(&self) -> &str {
         let end = self.positions.find(DESTINATION);
         &self.positions[..end.unwrap_or(self.positions.len())]
     }
 
-    /// The topic that remembers what was published for `destination`, by `store` if it is one of
-    /// several.
+    /// Returns the positions topic of `destination`, and of `store` if that is one of several.
     pub fn positions_of(&self, destination: &str, store: Option<&str>) -> String {
         let topic = self.positions.replace(DESTINATION, destination);
         match store {
@@ -287,7 +288,7 @@ fn connection(
     config
         .set("client.id", CLIENT_ID)
         .set("bootstrap.servers", servers.join(","))
-        // A typing error must not make a topic with the server's defaults.
+        // A typo must not create a topic with the broker's defaults.
         .set("allow.auto.create.topics", "false")
         .set("topic.metadata.propagation.max.ms", "0")
         .set("socket.connection.setup.timeout.ms", "5000")

@@ -32,7 +32,7 @@ impl CurrentTargets {
             .clone()
     }
 
-    /// Takes in a change that `response` reports, and returns the response.
+    /// Applies a change that `response` reports, and returns the response.
     pub fn update(&self, response: Response) -> Response {
         if let Some(targets) = &response.targets {
             *self.0.lock().unwrap_or_else(PoisonError::into_inner) = targets.clone();

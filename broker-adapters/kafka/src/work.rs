@@ -1,4 +1,4 @@
-//! A batch while it is being published: what became of each message, and which may go next.
+//! A batch while it is being published: each message's outcome, and which may be sent next.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -15,16 +15,16 @@ pub(crate) fn failure(class: Class, text: impl Into<String>) -> Failure {
 pub(crate) struct Work<'a> {
     batch: &'a Batch,
     topics: Vec<Cow<'a, str>>,
-    /// `None`: it is still to go.
+    /// `None` for a message that has yet to be sent.
     outcomes: Vec<Option<Outcome>>,
-    /// Keys of which nothing may go behind a message that failed.
+    /// The first failed message of each key. No later message of that key may be sent.
     stopped: HashMap<KeyRef, usize>,
     /// Messages whose payload could not be encoded, in order, with their outcome.
     withheld: &'a [(usize, Outcome)],
 }
 
 impl<'a> Work<'a> {
-    /// `reserved`: how names of topics begin where no message belongs.
+    /// `reserved` is the prefix of the topics that must not receive messages.
     pub fn new(batch: &'a Batch, naming: &'a Naming, reserved: &str) -> Self {
         let topics = batch.messages.iter().map(|message| naming.of(message));
         let mut work = Self {
@@ -73,7 +73,7 @@ impl<'a> Work<'a> {
         &self.topics[number]
     }
 
-    /// Whether nothing has become of it, nor of one that it must not pass.
+    /// Returns whether the message has no outcome yet, and no earlier one of its key has failed.
     pub fn may_go(&self, number: usize) -> bool {
         self.outcomes[number].is_none() && !self.is_behind(number)
     }
@@ -84,7 +84,7 @@ impl<'a> Work<'a> {
         stopped.is_some_and(|stopped| *stopped < number)
     }
 
-    /// What may go now, in order.
+    /// Returns the messages that may be sent now, in order.
     pub fn left(&self) -> Vec<usize> {
         let all = 0..self.outcomes.len();
         all.filter(|&number| self.may_go(number)).collect()
@@ -98,15 +98,15 @@ impl<'a> Work<'a> {
         self.outcomes[number] = Some(Outcome::Sent { duplicate });
     }
 
-    /// Those of `numbers` that were sent are still to go, because their transaction was aborted.
+    /// Marks those of `numbers` that were sent as unsent, because their transaction was aborted.
     pub fn take_back(&mut self, numbers: &[usize]) {
         for &number in numbers {
             self.outcomes[number].take_if(|outcome| matches!(outcome, Outcome::Sent { .. }));
         }
     }
 
-    /// It was not taken, and nothing behind it of its key goes. What was under way behind another failure
-    /// counts as not tried.
+    /// Fails a message, and stops the later ones of its key. A message that was in flight after an
+    /// earlier failure of its key counts as untried.
     pub fn failed(&mut self, number: usize, failure: Failure) {
         self.stop_at(number, Outcome::Failed(failure));
     }
@@ -127,8 +127,8 @@ impl<'a> Work<'a> {
         }
     }
 
-    /// One outcome for each message. One that failed behind another that is still to go counts as not tried:
-    /// it was so in a transaction that was taken back.
+    /// Returns one outcome for each message. A failure after an unsent message of its key counts as
+    /// untried, because it happened in an aborted transaction.
     pub fn answer(mut self, stopped: Option<Stopped>) -> Answer {
         let untried = |number: &usize| self.outcomes[*number].is_none();
         let untried: Vec<_> = (0..self.outcomes.len()).filter(untried).collect();
@@ -153,7 +153,7 @@ impl<'a> Work<'a> {
         }
     }
 
-    /// What keeps a message in order with others.
+    /// Returns the key within which the message keeps its order.
     fn key(&self, number: usize) -> Option<KeyRef> {
         let key = self.message(number).key_ref();
         key.filter(|_| self.batch.ordered)
@@ -185,7 +185,7 @@ mod tests {
         assert_eq!(work.left(), [1, 4]);
         work.take_back(&[0]);
         assert_eq!(work.left(), [0, 1, 4]);
-        // The first one was not sent after all: then it does not help to know what is wrong with the third.
+        // The first message was not sent after all, so the failure of the third is not reported.
         assert!(
             work.answer(None)
                 .outcomes

@@ -1,4 +1,4 @@
-//! The adapter in front of Apache Kafka.
+//! The conformance suite against Apache Kafka.
 
 mod cluster;
 mod formats;
@@ -86,7 +86,7 @@ fn nothing_of_a_key_passes_a_refused_first_message() {
     });
 }
 
-/// Small messages are not to blame when all of them together are more than a topic takes at once.
+/// Small messages do not fail if only their batch exceeds the topic's size limit.
 #[test]
 fn batches_that_are_too_large_go_in_parts() {
     GROUND.run("parts", async |stand: &stand::Kafka<false>| {
@@ -103,7 +103,7 @@ fn batches_that_are_too_large_go_in_parts() {
     });
 }
 
-/// What retention has taken is not passed over in silence.
+/// Records that retention has deleted are not skipped silently.
 #[test]
 fn an_offset_that_is_no_longer_held_is_told() {
     GROUND.run("lost", async |stand: &stand::Kafka<false>| {

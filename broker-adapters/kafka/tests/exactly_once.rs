@@ -1,4 +1,4 @@
-//! The same with `exactly_once = true`, seen by a reader of what is committed.
+//! The conformance suite with `exactly_once = true`, as a `read_committed` consumer sees it.
 
 mod formats;
 mod illegal;
@@ -46,7 +46,8 @@ outbox_broker_kit::conformance! {
     }
 }
 
-/// As long as a partition cannot take the end of a transaction, its producer begins no other one.
+/// While a partition cannot store a transaction's end marker, its producer begins no other
+/// transaction.
 #[test]
 fn a_full_place_holds_up_the_others_and_nothing_is_lost() {
     GROUND.run("full", async |stand: &stand::Kafka<true>| {

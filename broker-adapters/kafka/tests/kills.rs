@@ -1,7 +1,8 @@
-//! A relay that is killed anywhere, again and again: who reads what is committed sees each message once.
+//! Kills a relay repeatedly at random points. A `read_committed` consumer must see each message
+//! once.
 //!
-//! This program is both the test and the relay, which it starts as a process with `publish` as its argument.
-//! `OUTBOX_KILLS=200` kills more often.
+//! This program is both the test and the relay, which it starts as a process with `publish` as its
+//! argument. `OUTBOX_KILLS=200` kills more often.
 
 mod stand;
 
@@ -26,9 +27,9 @@ const KEYS: i64 = 20;
 const BATCH_MAX: i64 = 300;
 /// What the last relay publishes before it ends by itself.
 const REST: i64 = 500;
-/// No relay takes a tenth of it to begin, or to publish the rest.
+/// More than ten times what a relay needs to start, or to publish the rest.
 const ENOUGH: Duration = Duration::from_mins(2);
-/// What a relay says before why nothing went.
+/// The prefix of a line in which the relay reports why it sent nothing.
 const TROUBLE: &str = "trouble: ";
 
 fn main() {
@@ -58,11 +59,11 @@ async fn each_message_is_there_once() {
     let address = format!("kafka://outbox:{PASSWORD}@{}", stand.proxy().address());
     for epoch in 1..=kills {
         let mut relay = Relay::start(&address, &cursor, epoch, i64::MAX);
-        // Every fourth one dies while it begins.
+        // Every fourth relay is killed during its start.
         if epoch % 4 != 0 {
             relay.has_published().await;
         }
-        // Where it is then is what this is about: anywhere.
+        // The random delay lets the kill hit any step.
         let anywhere = rand::rng().random_range(0..300_000);
         tokio::time::sleep(Duration::from_micros(anywhere)).await;
         relay.process.kill().await.expect("it can be killed");
@@ -127,7 +128,7 @@ async fn publish(address: &str, cursor: &Path, epoch: i64, end: i64) {
         let is_sent = |outcome: &&Outcome| matches!(outcome, Outcome::Sent { .. });
         let sent = answer.outcomes.iter().take_while(is_sent).count() as i64;
         write(cursor, first - 1 + sent);
-        // A relay that is killed may not say it to the end, nor that nobody listens any more.
+        // A killed relay may not finish the line, and the test may have stopped reading.
         let _ = match answer.stopped {
             Some(stopped) => writeln!(std::io::stdout(), "{TROUBLE}{stopped}"),
             None => writeln!(std::io::stdout(), "{sent}"),
@@ -135,7 +136,7 @@ async fn publish(address: &str, cursor: &Path, epoch: i64, end: i64) {
     }
 }
 
-/// The same whoever makes it.
+/// Returns the same message in every process.
 fn message(seq: i64) -> Pending {
     Pending {
         id: Uuid::from_u128(seq as u128),
@@ -148,7 +149,7 @@ fn read(cursor: &Path) -> i64 {
     text.parse().expect("a number")
 }
 
-/// The old cursor or the new one, whoever dies.
+/// Writes atomically, so a kill leaves either the old cursor or the new one.
 fn write(cursor: &Path, seq: i64) {
     let new = cursor.with_extension("new");
     std::fs::write(&new, seq.to_string()).expect("written");

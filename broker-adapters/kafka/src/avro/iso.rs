@@ -6,7 +6,7 @@ use chrono::{DateTime, NaiveDate};
 
 pub(super) const SECONDS_PER_DAY: i64 = 86_400;
 
-/// What a clock shows.
+/// A parsed time of day, with or without a date.
 pub(super) struct Reading<'a> {
     /// Since midnight, or since 1970 if there is a date.
     pub seconds: i64,

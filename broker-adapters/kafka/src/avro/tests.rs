@@ -1,4 +1,4 @@
-//! JSON against schemas: what fits, as which value, and what the misfits say.
+//! JSON against schemas: what fits, as which value, and the errors for what does not.
 
 mod generate;
 mod precision;

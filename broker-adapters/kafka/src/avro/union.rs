@@ -136,7 +136,8 @@ fn named_record<'a, 's>(json: Json<'a>, branches: &[Branch<'s>]) -> Option<(Bran
     named.map(|(branch, _)| (branch, content))
 }
 
-/// A string is a number or bytes only if it fits no other branch. So is an object a map.
+/// A string is a number or bytes only if it fits no other branch. The same holds for an object as a
+/// map.
 fn is_last_resort(json: Json<'_>, kind: &Type) -> bool {
     match kind {
         Type::Long | Type::Float | Type::Double | Type::Bytes(_) => json.kind() == Kind::String,

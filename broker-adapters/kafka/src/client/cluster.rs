@@ -219,8 +219,8 @@ impl Cluster {
         self.bootstrap.call(versions, |_| request.clone()).await
     }
 
-    /// Connects to `ids` concurrently, and returns those that are unavailable. While the cluster has
-    /// other brokers that work, none is waited for long.
+    /// Connects to `ids` concurrently, and returns those that are unavailable. While the cluster
+    /// has other brokers that work, none is waited for long.
     pub async fn connect(&mut self, ids: &BTreeSet<NodeId>) -> BTreeMap<NodeId, Error> {
         let working = self
             .nodes
@@ -282,7 +282,8 @@ impl Cluster {
         self.nodes.len() > 1
     }
 
-    /// Returns whether a broker is not known to be down. One that is down is tried in the background.
+    /// Returns whether a broker is not known to be down. One that is down is tried in the
+    /// background.
     pub fn is_available(&mut self, id: NodeId) -> bool {
         self.nodes.get_mut(&id).is_some_and(|node| {
             if node.has_failed() && !node.is_connected() {

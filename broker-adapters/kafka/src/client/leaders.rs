@@ -1,7 +1,7 @@
 //! The newest leader of each partition that any broker has named.
 //!
-//! A broker that has lost its controller keeps serving old metadata. Leader epochs show which of two
-//! responses is newer.
+//! A broker that has lost its controller keeps serving old metadata. Leader epochs show which of
+//! two responses is newer.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -12,8 +12,8 @@ use uuid::Uuid;
 
 use super::NodeId;
 
-/// Leaders are forgotten if no response confirms them for this long: epochs go back when a cluster is
-/// restored from a backup.
+/// Leaders are forgotten if no response confirms them for this long: epochs go back when a cluster
+/// is restored from a backup.
 const REMEMBERED_FOR: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy)]

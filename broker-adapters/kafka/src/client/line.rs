@@ -1,4 +1,4 @@
-//! A connection that a node has lent for one request, which is watched for silence.
+//! A connection that is checked out of a node for one request, and is watched for silence.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct Line {
     pub(super) session: Session,
     pub(super) dialer: Arc<Dialer>,
-    /// Identifies the node, which counts its lines by it.
+    /// Identifies the node, which uses it to count its checked-out connections.
     pub(super) lender: Arc<()>,
     pub(super) throttled_until: Instant,
     /// The node's requests in a row that ended in silence, before this one.
@@ -31,7 +31,8 @@ pub(crate) struct Line {
 }
 
 impl Line {
-    /// Sends the request that `request` builds for the newest of `versions` that the broker supports.
+    /// Sends the request that `request` builds for the newest of `versions` that the broker
+    /// supports.
     pub async fn call<R: Request>(
         &mut self,
         versions: RangeInclusive<i16>,
@@ -58,8 +59,8 @@ impl Line {
     }
 }
 
-/// Ends when the broker does not respond to a probe. A slow link, a quota or a slow replica delays a
-/// request, but not the probe.
+/// Ends when the broker does not respond to a probe. A slow link, a quota or a slow replica delays
+/// a request, but not the probe.
 async fn silence(dialer: &Dialer, address: &str, limit: Duration) -> Error {
     let mut pause = PROBE_AFTER;
     loop {

@@ -2,7 +2,7 @@
 //!
 //! - `cluster`: metadata, and which broker gets a request; `leaders`: which metadata is newer.
 //! - `node`: one broker. Its connections are opened and renewed in the background.
-//! - `line`: a connection during a request, which is watched for silence.
+//! - `checkout`: a connection during a request, which is watched for silence.
 //! - `dialer`, `tls`, `sasl`: how a connection is opened.
 //! - `connection`: framing and version negotiation.
 

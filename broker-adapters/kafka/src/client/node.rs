@@ -1,7 +1,7 @@
 //! One broker. Its connections are opened and renewed in the background.
 //!
-//! Each request in flight has its own connection. A broker serves the requests of one connection one
-//! after another, so each would wait for the replication of those before it.
+//! Each request in flight has its own connection. A broker serves the requests of one connection
+//! one after another, so each would wait for the replication of those before it.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -112,7 +112,8 @@ impl Node {
         }
     }
 
-    /// Begins to open a further connection, after a pause if the last attempt failed. Does not wait.
+    /// Begins to open a further connection, after a pause if the last attempt failed. Does not
+    /// wait.
     pub(super) fn add_connection(&mut self) {
         if self.renewed_at == self.opening_began || self.opening_began.elapsed() >= RENEWAL_PAUSE {
             self.open();
@@ -212,8 +213,8 @@ impl Node {
         })
     }
 
-    /// Takes a line back after its request. An `error` also closes the idle connections, which have
-    /// probably ended too.
+    /// Takes a connection back after its request. An `error` also closes the idle connections,
+    /// which have probably ended too.
     pub fn take_back(&mut self, line: Line, error: Option<&Error>) {
         if !Arc::ptr_eq(&line.lender, &self.lender) {
             return;

@@ -17,7 +17,8 @@ use super::connection::Connection;
 use super::{Error, describe, result, text};
 use crate::oauth::OAUTHBEARER;
 
-/// With fewer, a false broker could guess the password cheaply. More would keep the client busy.
+/// With fewer, an impostor broker could guess the password cheaply. More would keep the client
+/// busy.
 const ITERATIONS: RangeInclusive<u32> = 4_096..=1_000_000;
 
 /// A user and password. It has no `Debug`, so that it cannot be logged.
@@ -116,8 +117,8 @@ impl<'a> Exchange<'a> {
     }
 }
 
-/// Makes null `auth_bytes` empty in a response of version 0 or 1. The protocol has no null there, but
-/// Event Hubs can send one, and the decoder's error would hide why the login failed.
+/// Makes null `auth_bytes` empty in a response of version 0 or 1. The protocol has no null there,
+/// but Event Hubs can send one, and the decoder's error would hide why the login failed.
 fn without_null_bytes(body: Bytes) -> Bytes {
     // The length of the error message follows the correlation ID and the error code.
     let Some(&[high, low]) = body.get(6..8) else {
@@ -142,7 +143,7 @@ impl Scram {
         }
     }
 
-    /// Returns the client's final message, and the response that proves the broker.
+    /// Returns the client's final message, and the response that authenticates the broker.
     fn prove(
         self,
         password: &str,

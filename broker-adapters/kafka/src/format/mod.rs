@@ -133,7 +133,7 @@ impl Format {
                 let id = message.id.to_string();
                 let own = message.headers.iter().flat_map(|headers| headers.iter());
                 let own = own.map(|(name, value)| (name.as_str(), value.as_str()));
-                // A captured table's id that is no UUID is what its consumers deduplicate by.
+                // Consumers of a captured table deduplicate by its row ID, if that is not a UUID.
                 let is_row_id = |&(name, value): &(&str, &str)| {
                     name == DEBEZIUM_ID && Uuid::parse_str(value).is_err()
                 };

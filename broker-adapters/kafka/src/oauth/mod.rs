@@ -38,7 +38,8 @@ pub(crate) struct Token {
 }
 
 impl Token {
-    /// Checks `value`. The token expires after `lifetime` or at its `exp` claim, whichever is first.
+    /// Checks `value`. The token expires after `lifetime` or at its `exp` claim, whichever is
+    /// first.
     fn new(value: &str, lifetime: Option<Duration>) -> Result<Self, String> {
         let value = value.trim_start_matches('\u{feff}').trim();
         // The `b64token` of RFC 6750.

@@ -1,7 +1,7 @@
 //! How far this process has read each store's positions.
 //!
-//! A store begins a session at every wake, with any instance of the adapter. Its bookmark takes about
-//! 150 bytes, and saves reading up to 40 MB again.
+//! A store begins a session at every wake, with any instance of the adapter. Its bookmark takes
+//! about 150 bytes, and saves reading up to 40 MB again.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use super::positions::Summary;
 
-/// One more replaces any of them.
+/// Beyond this, a new bookmark evicts an arbitrary one.
 const BOOKMARKS_MAX: usize = 100_000;
 
 /// A topic's ID, which no other cluster or re-created topic has, and a store's incarnation.

@@ -23,11 +23,11 @@ use crate::work::Work;
 
 /// How long one read may take. A longer topic is read in several calls.
 const READ_TIMEOUT: Duration = Duration::from_secs(7);
-/// Everything is in one partition: the order of the transactions is what matters.
+/// The topic has one partition, which keeps the transactions in order.
 const PARTITION: i32 = 0;
 const SETTINGS: [(&str, &str); 3] = [
-    // Kafka keeps the newest records by their size. What a relay may have published without its database
-    // knowing takes 15 MB at the most, one message in each transaction.
+    // Retention is by size. The positions that a relay has published but not settled take at most
+    // 15 MB, with one message in each transaction.
     ("cleanup.policy", "delete"),
     ("retention.ms", "-1"),
     ("retention.bytes", "33554432"),
@@ -46,9 +46,9 @@ const LAYOUTS: [(Option<&str>, i16); 4] = [
 /// How far to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
-    /// What is there now.
+    /// The current end of the topic.
     Now,
-    /// The claim of this session: all that was committed before it is there by then.
+    /// This session's claim. Every transaction that committed before it is then visible.
     Claim(Uuid),
 }
 
@@ -63,7 +63,7 @@ impl Drop for Reader {
     }
 }
 
-/// What was read of one store and destination.
+/// The positions that were read for one store and destination.
 pub(super) struct Journal {
     topic: String,
     pub fence: Fence,
@@ -87,7 +87,7 @@ impl Journal {
         }
     }
 
-    /// Whether it is the one of this topic, store and cluster.
+    /// Returns whether this journal belongs to the topic, store and cluster.
     pub fn is_of(&self, topic: &str, fence: &Fence, generation: u64) -> bool {
         self.topic == topic
             && self.fence.incarnation == fence.incarnation
@@ -119,10 +119,10 @@ impl Journal {
         (self.next, self.positions) = (Offset::Beginning, Positions::default());
     }
 
-    /// Answers for the messages that are there already.
+    /// Marks the messages that Kafka already has as sent.
     ///
     /// # Errors
-    /// When somebody else leads, or the store has another history.
+    /// If another relay leads, or the store's history differs from the published one.
     pub fn leave_out_known(&self, work: &mut Work<'_>) -> Result<(), Stopped> {
         let batch = work.batch();
         self.positions.expect(batch.fence.epoch, batch.last_seq)?;
@@ -155,10 +155,10 @@ impl Journal {
         Ok(consumer)
     }
 
-    /// Takes in what is committed, as far as `end`. Blocks. Returns the reader for the next call.
+    /// Reads the committed positions up to `end`. Blocks. Returns the reader for the next call.
     ///
     /// # Errors
-    /// When that takes too long. What was read by then need not be read again.
+    /// If the read times out. The next call continues where it stopped.
     pub fn read(
         &mut self,
         options: &Options,
@@ -188,7 +188,8 @@ impl Journal {
                     }
                 }
                 Some(Err(KafkaError::PartitionEOF(_))) if end == End::Now => return Ok(()),
-                // It goes on by itself: a connection that broke, a group that nobody asks for.
+                // librdkafka recovers from a dropped connection, and errors about the unused group
+                // do not matter.
                 Some(Err(error)) => {
                     tracing::debug!(
                         %error, topic = self.topic,
@@ -201,7 +202,7 @@ impl Journal {
         Err(unusable(&self.topic, "the read timed out"))
     }
 
-    /// `None` of another store with a destination of this name.
+    /// Returns `None` for the record of another store whose destination has the same name.
     fn position(&self, message: &impl Message) -> Result<Option<Position>, Stopped> {
         if message.key() != Some(self.fence.incarnation.as_bytes()) {
             return Ok(None);
@@ -218,8 +219,8 @@ impl Journal {
     }
 }
 
-/// Creates the topic if it is missing, and waits until its partition has a leader. Returns whether it
-/// was missing.
+/// Creates the topic if it is missing, and waits until its partition has a leader. Returns whether
+/// it was missing.
 pub(super) async fn create_if_missing(cluster: &mut Cluster, name: &str) -> Result<bool, Stopped> {
     let (names, mut backoff, mut is_created) = (BTreeSet::from([name]), Backoff::new(), false);
     loop {

@@ -1,4 +1,5 @@
-//! Each message once: a transaction for each round, and in it a record that says what it holds.
+//! Exactly-once publishing. Each round is a transaction, with a position record that lists its
+//! messages.
 //!
 //! `docs/brokers/kafka-exactly-once.md` says why that is enough.
 

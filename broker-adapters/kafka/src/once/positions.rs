@@ -1,4 +1,4 @@
-//! What a destination has published lately: the memory of its transactions.
+//! The messages that a destination has recently published, as its transactions recorded them.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -8,20 +8,20 @@ use uuid::Uuid;
 
 use crate::producer::Identity;
 
-/// The first byte of a record. Whoever finds another one is older than the record.
+/// The first byte of a record. Any other value comes from a newer release.
 const VERSION: u8 = 1;
 const HEAD: usize = 1 + 8 + 16;
 /// The bytes for each message.
 pub(super) const ENTRY: usize = 8 + 4 + 16;
 
-/// The record that a transaction leaves beside its messages.
+/// The record that each transaction writes together with its messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Position {
-    /// That of the relay's lease.
+    /// The epoch of the relay's lease.
     pub epoch: i64,
-    /// Whose transaction it was: new each time that somebody begins to publish.
+    /// The session that wrote it. Each session has a new ID.
     pub session: Uuid,
-    /// What the transaction holds; nothing when it is a claim.
+    /// The transaction's messages. Empty for a claim.
     pub messages: Vec<Identity>,
 }
 
@@ -39,7 +39,7 @@ impl Position {
         bytes
     }
 
-    /// `None` when it is no position of this version.
+    /// Returns `None` if `bytes` are not a position of this version.
     pub fn of_bytes(bytes: &[u8]) -> Option<Self> {
         let (&VERSION, rest) = bytes.split_first()? else {
             return None;
@@ -75,7 +75,7 @@ pub(crate) struct Positions {
     /// The highest seq in the positions that were not read.
     skipped: Option<Seq>,
     known: BTreeMap<(Seq, u32), Uuid>,
-    /// The same, in the order in which they are forgotten.
+    /// The same messages, in the order of their eviction.
     order: VecDeque<(Seq, u32)>,
 }
 
@@ -132,7 +132,7 @@ impl Positions {
     /// Whether `message` was published.
     ///
     /// # Errors
-    /// When another message of this number was: the store was set back.
+    /// If another message was published with this seq: the store was restored from a backup.
     pub fn has(&self, message: &Pending) -> Result<bool, Stopped> {
         let (seq, redelivery, id) = message.identity();
         let is_new = Some(seq) > self.highest;
@@ -147,7 +147,8 @@ impl Positions {
     }
 
     /// # Errors
-    /// When somebody with a newer epoch than `epoch` has published, or more than `last_seq` is published.
+    /// If a relay with a newer epoch than `epoch` has published, or a seq above `last_seq` is
+    /// published.
     pub fn expect(&self, epoch: i64, last_seq: Option<Seq>) -> Result<(), Stopped> {
         let newer = self.epoch.filter(|newest| *newest > epoch);
         if newer.is_some() {

@@ -41,7 +41,7 @@ impl Publisher {
         let store = first.filter(|_| self.options.is_shared).and_then(store_of);
         self.sessions.select(store, &mut self.producer);
         // The first failure may only mean that the session has expired, or was fenced. A new one
-        // reads the positions, which tell who leads.
+        // reads the positions, which show which relay leads.
         let mut may_restart = true;
         while call.is_open() {
             let was_open = self.sessions.current.transactions.is_some();

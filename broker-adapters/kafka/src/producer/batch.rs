@@ -69,7 +69,7 @@ pub(super) struct Builder<'a> {
     no_headers: HeaderBlock,
 }
 
-/// What the header says about the records in a buffer.
+/// The fields of the batch header that describe the records in a buffer.
 pub(super) struct Records {
     count: i32,
     timestamp: i64,

@@ -24,7 +24,7 @@ const NO_KEY: &str =
     "the message has no key, and its topic is compacted. Hint: enqueue it with a key";
 
 impl Producer {
-    /// Books the response to one request. Returns why a batch was not stored, if one was not.
+    /// Applies the response to one request. Returns why a batch was not stored, if one was not.
     pub(super) fn book(
         &mut self,
         call: &mut Call<'_>,
@@ -195,9 +195,10 @@ impl Producer {
         Ok(Some(format!("topic {:?}: {text}", partition.topic)))
     }
 
-    /// A partition has one batch in flight, so a lower offset or a gap in the sequence numbers means
-    /// that acknowledged records are gone. `UNKNOWN_PRODUCER_ID` does not: older brokers return it
-    /// after retention has removed a producer's state. Newer ones then accept any sequence number.
+    /// A partition has one batch in flight, so a lower offset or a gap in the sequence numbers
+    /// means that acknowledged records are gone. `UNKNOWN_PRODUCER_ID` does not: older brokers
+    /// return it after retention has removed a producer's state. Newer ones then accept any
+    /// sequence number.
     fn watch_for_loss(
         &mut self,
         call: &Call<'_>,

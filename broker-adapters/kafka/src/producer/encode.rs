@@ -213,7 +213,7 @@ impl Producer {
         }
     }
 
-    /// Returns a batch of one record that is no message.
+    /// Returns a batch with one internal record, such as a position.
     pub fn encode_record(&mut self, queue: Queue, key: &[u8], value: Bytes) -> Option<Outgoing> {
         let (key, value, mut buffer) = (Some(key.into()), Some(value), Vec::new());
         let mut builder = Builder::new(&mut buffer);

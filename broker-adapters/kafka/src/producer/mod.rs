@@ -4,7 +4,7 @@
 //! - `overlap`: the rounds of concurrent calls without transactions.
 //! - `route`: which messages go to which partition, and whether its leader is connected.
 //! - `encode`: the record batches of a round; `batch`: their bytes; `send`: the requests.
-//! - `book`: from responses to outcomes; `classify`: what each error means.
+//! - `outcomes`: from responses to outcomes; `classify`: what each error means.
 //! - `sequences`: idempotence; `limits`: sizes that were rejected; `targets`: what the relay sees.
 
 mod batch;
@@ -93,7 +93,7 @@ pub(crate) struct Call<'a> {
     owes_a_round: bool,
     /// The longest round in which a partition that was known to be unavailable failed again.
     probe_time: Duration,
-    /// Why the broker did not store a record that is no message.
+    /// Why the broker did not store an internal record.
     record_failure: Option<String>,
 }
 
@@ -198,8 +198,8 @@ impl Producer {
 
     /// Returns the result of `call` for the relay.
     pub fn response(&mut self, call: Call<'_>, stopped: Option<Stopped>) -> Response {
-        // Finding a fault can take seconds, but most probes are quick. Only slow ones are spaced out,
-        // because the other partitions wait for them.
+        // Finding a fault can take seconds, but most probes are quick. Only slow ones are spaced
+        // out, because the other partitions wait for them.
         let retry_after = stopped.is_none().then_some(call.probe_time * 2);
         // Naming a wait would also hold the messages that the cached schema can encode.
         let retry_after = retry_after.filter(|wait| !wait.is_zero() || !call.work.awaits_schema());

@@ -1,7 +1,7 @@
 //! Publishing without transactions, in calls that overlap.
 //!
-//! A call holds the producer except while its requests travel. The relay's calls rarely share a
-//! partition, but nothing here relies on that: a partition is in one round at a time.
+//! A call holds the producer except while its requests are in flight. The relay's calls rarely
+//! share a partition, but nothing here relies on that: a partition is in one round at a time.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -18,10 +18,10 @@ use super::{Call, Partition, Producer, Queue};
 /// How often a call that waits for other rounds checks whether a further connection has opened.
 const CONNECTION_POLL: Duration = Duration::from_millis(25);
 
-/// A round whose requests travel.
+/// A round whose requests are in flight.
 pub(super) struct Flight {
     partitions: HashSet<Partition>,
-    /// Its responses are booked, or its call was cancelled.
+    /// Its responses are applied, or its call was cancelled.
     ended: CancellationToken,
 }
 
@@ -115,7 +115,8 @@ impl Producer {
         self.fence.as_ref() == Some(fence)
     }
 
-    /// Returns whether other rounds have neither the queue's partition nor all connections to its leader.
+    /// Returns whether other rounds have neither the queue's partition nor all connections to its
+    /// leader.
     fn is_free(&mut self, queue: &Queue) -> bool {
         let is_busy = self
             .cluster

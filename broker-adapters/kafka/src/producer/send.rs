@@ -26,7 +26,8 @@ const WITH_TOPIC_IDS: i16 = 13;
 /// Later versions imply the transaction protocol of Kafka 4, and this client uses the older one.
 const NEWEST_TRANSACTIONAL: i16 = 11;
 
-/// The request to one broker. It travels without the producer, which can encode another meanwhile.
+/// The request to one broker. Sending it does not hold the producer, which can encode another
+/// meanwhile.
 pub(super) struct Request {
     node: NodeId,
     generation: u64,
@@ -83,8 +84,8 @@ impl Producer {
         }
     }
 
-    /// Sends one request to each leader, all at once, and books the responses. Returns why a batch
-    /// was not stored, if one was not.
+    /// Sends one request to each leader, all at once, and applies the responses. Returns why a
+    /// batch was not stored, if one was not.
     pub async fn send(
         &mut self,
         call: &mut Call<'_>,
@@ -125,7 +126,7 @@ impl Producer {
         by_leader.into_iter().map(request).collect()
     }
 
-    /// Books every response, even after one has stopped the call. Returns why a batch was not
+    /// Applies every response, even after one has stopped the call. Returns why a batch was not
     /// stored, if one was not.
     pub(super) fn receive(
         &mut self,

@@ -22,7 +22,7 @@ const UNCONFIRMED_AGE_MAX: Duration = Duration::from_secs(60);
 /// With more partitions than this, a new epoch frees their sequence numbers.
 const PARTITIONS_MAX: usize = 100_000;
 
-/// One message: the same in everything, or another one.
+/// Identifies a message by its seq, its redelivery number and its ID.
 pub(crate) type Identity = (Seq, u32, Uuid);
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -76,7 +76,7 @@ pub(super) struct Sequences {
     is_transactional: bool,
     next: HashMap<Partition, i32>,
     unconfirmed: HashMap<Partition, Unconfirmed>,
-    /// Messages that are stored although the relay was told otherwise, by their [`order_key`].
+    /// Messages that are stored but were not reported as sent, by their [`order_key`].
     stored: HashMap<u32, VecDeque<Identity>>,
 }
 

@@ -45,7 +45,7 @@ impl Division {
         }
     }
 
-    /// Takes in the partition counts of a round's topics, and makes the targets pipelined.
+    /// Records the partition counts of a round's topics, and makes the targets pipelined.
     pub fn learn(&mut self, work: &Work<'_>, queues: &[Queue], options: &Options) {
         for queue in queues {
             let (message, count) = (work.message(queue.numbers[0]), queue.topic.leaders.len());

@@ -1,4 +1,4 @@
-//! All that topics hold, for those who only look: a client that is in no group, and commits nothing.
+//! Reads whole topics for reconciliation. Its client joins no group and commits nothing.
 
 mod reader;
 
@@ -22,7 +22,7 @@ use crate::oauth::Tokens;
 use crate::options::Options;
 use reader::Reader;
 
-/// How long a server may take for an answer.
+/// Timeout of a request to a broker.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Only requests metadata and offsets. A producer polls itself, which keeps its token fresh.
@@ -38,7 +38,7 @@ pub(crate) struct KafkaShelf {
 struct Topic {
     options: Options,
     name: String,
-    /// Where each partition ended when somebody asked.
+    /// The end offset of each partition when the read began.
     ends: BTreeMap<i32, i64>,
     /// `None` if the topic's settings cannot be read.
     retention: Option<Retention>,
@@ -61,11 +61,12 @@ impl KafkaShelf {
 
     async fn client(&self) -> Result<&Arc<Client>, SourceError> {
         let connect = async || {
-            // It knows best why a server does not let us in.
+            // This check gives the clearest error if a broker rejects the connection.
             let checked = check_cluster(&self.options).await;
             checked.map_err(|error| SourceError::Outage(error.to_string()))?;
             let mut config = self.options.client();
-            // What is not committed yet counts for where a partition ends: messages behind it may be.
+            // End offsets must include open transactions, because committed messages may follow
+            // them.
             config.set("isolation.level", "read_uncommitted");
             let config = with_files_read(&config).map_err(SourceError::Outage)?;
             let client = config.create_with_context(self.options.tokens.clone());
@@ -118,7 +119,7 @@ impl Look for Topic {
                 None => Reader::start(&options, topic, &ends, retention, since)?,
             };
             let page = reader.next(max_bytes)?;
-            // To drop it may take a moment.
+            // Dropping the reader can block briefly.
             Ok(match page.ended {
                 true => (page, None, Some(reader.into_holdings())),
                 false => (page, Some(reader), None),
@@ -139,7 +140,7 @@ impl Look for Topic {
     }
 }
 
-/// Where each partition of `topic` ends.
+/// Returns the end offset of each partition of `topic`.
 fn ends(client: &Client, topic: &str) -> Result<BTreeMap<i32, i64>, SourceError> {
     let client = client.client();
     let metadata = client.fetch_metadata(Some(topic), PATIENCE);
@@ -161,7 +162,7 @@ fn ends(client: &Client, topic: &str) -> Result<BTreeMap<i32, i64>, SourceError>
         .collect()
 }
 
-/// In a thread that may block.
+/// Runs a closure in a thread that may block.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, SourceError> + Send + 'static,
 ) -> Result<T, SourceError> {

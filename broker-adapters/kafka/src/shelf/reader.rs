@@ -1,4 +1,4 @@
-//! Reads the partitions of one topic, from a time or their first record to where they ended.
+//! Reads the partitions of one topic, from a time or their first record up to fixed end offsets.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -17,11 +17,11 @@ use crate::format::Format;
 use crate::options::Options;
 use crate::reader::{self, Client, code};
 
-/// How long one look for messages takes at most.
+/// Timeout of one poll.
 const POLL: Duration = Duration::from_millis(100);
-/// A server that gives nothing for so long is away.
+/// A broker that returns nothing for this long is unavailable.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
-/// How long a transaction that is open may hide what follows it, and how often that is looked at.
+/// How long an open transaction may hide the records after it, and how often that is checked.
 const OPEN_MAX: Duration = Duration::from_secs(20);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
@@ -108,13 +108,14 @@ impl Reader {
                     heard = Instant::now();
                 }
                 Some(Err(error)) => match code(&error) {
-                    // Retention was faster.
+                    // Retention has deleted the next records.
                     Code::AutoOffsetReset => self.topic.catch_up(&self.consumer)?,
                     Code::TopicAuthorizationFailed | Code::UnknownTopicOrPartition => {
                         let text = format!("topic {:?}: {error}", self.topic.name);
                         return Err(SourceError::Permanent(text));
                     }
-                    // It connects again by itself; and nobody needs the group that it may not ask about.
+                    // librdkafka reconnects by itself, and a denied request about the unused group
+                    // does not matter.
                     _ => tracing::debug!(%error, "read error; continuing"),
                 },
             }
@@ -126,7 +127,7 @@ impl Reader {
 }
 
 impl Topic {
-    /// Has each partition read on where it was, or where it begins by now.
+    /// Resumes each partition at its position, or at its new start offset if that is higher.
     fn catch_up(&mut self, consumer: &Client) -> Result<(), SourceError> {
         for (&number, partition) in &mut self.left {
             partition.first = first_held(consumer, &self.name, number, partition.end)?;
@@ -155,7 +156,7 @@ impl Topic {
     ) -> Result<(), SourceError> {
         let number = message.partition();
         let Some(partition) = self.left.get_mut(&number) else {
-            // It came after somebody had asked.
+            // The record was written after the read began.
             return Ok(());
         };
         if message.offset() > partition.next && !self.is_described {
@@ -180,8 +181,8 @@ impl Topic {
     }
 }
 
-/// Returns each partition's first offset from `time` on, or else its end. A partition that cannot be
-/// searched is left out, and is then read from its beginning.
+/// Returns each partition's first offset from `time` on, or else its end. A partition that cannot
+/// be searched is left out, and is then read from its beginning.
 fn seek(
     consumer: &Client,
     topic: &str,
@@ -209,8 +210,8 @@ fn seek(
     Some(found)
 }
 
-/// The first offset of a partition, once everything before `end` can be read: what follows an open transaction is hidden,
-/// also what is committed.
+/// Returns the first offset of a partition, once everything before `end` can be read. An open
+/// transaction hides all records after it, even committed ones.
 fn first_held(
     consumer: &Client,
     topic: &str,

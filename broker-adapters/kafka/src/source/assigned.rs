@@ -1,19 +1,20 @@
-//! The partitions of this member, and what was fetched of them ahead.
+//! The partitions of this group member, and their prefetched records.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use outbox_core::{Record, SourceError, Stretch, TopicPartition};
 
-/// Keys and payloads of one partition that may lie here. One that has more is paused.
+/// The most prefetched key and payload bytes of one partition. Beyond this, the partition is
+/// paused.
 const AHEAD_BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// All partitions by the newest assignment.
+/// The partitions of the latest assignment.
 #[derive(Debug, Default)]
 pub(super) struct Assigned {
     /// How many assignments there have been.
     pub count: u64,
     pub partitions: BTreeMap<TopicPartition, Ahead>,
-    /// Something is to be done in the thread that polls.
+    /// The polling thread has a partition to seek or to resume.
     pub has_wishes: bool,
     /// Why there is no assignment.
     pub problem: Option<String>,
@@ -21,7 +22,7 @@ pub(super) struct Assigned {
     pub is_cut_off: bool,
 }
 
-/// What is known of one partition.
+/// The position and the prefetched records of one partition.
 #[derive(Debug)]
 pub(super) struct Ahead {
     /// The assignment since which it has been this member's without a break.
@@ -35,18 +36,18 @@ pub(super) struct Ahead {
 /// Where a partition is being read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reading {
-    /// Nobody has asked yet: what comes is of no use.
+    /// The consumer has not fetched from it yet, so arriving records are dropped.
     Nowhere,
-    /// To be read from here on; what comes until then is of no use.
+    /// A seek to this offset is pending. Records that arrive before the seek are dropped.
     Wanted(i64),
-    /// All records from here on lie here, or come next.
+    /// Every record from this offset on is prefetched, or arrives next.
     From(i64),
-    /// The wanted offset is not held: these are.
+    /// `offset` is out of range: the partition holds `first..end`.
     Lost { offset: i64, first: i64, end: i64 },
 }
 
 impl Reading {
-    /// What lies before this has been given away, or left out.
+    /// Returns the offset before which every record was returned or skipped.
     fn place(self) -> Option<i64> {
         match self {
             Self::Nowhere => None,
@@ -56,8 +57,8 @@ impl Reading {
 }
 
 impl Assigned {
-    /// There is a new assignment. What was on its way may have been lost with the old one, so that each
-    /// partition is read again from where the consumer is.
+    /// Applies a new assignment. Fetches in flight may have been lost with the old one, so each
+    /// partition is read again from the consumer's position.
     pub fn assign(&mut self, partitions: Vec<TopicPartition>) {
         self.count += 1;
         let mut before = std::mem::take(&mut self.partitions);
@@ -72,7 +73,7 @@ impl Assigned {
         (self.has_wishes, self.problem, self.is_cut_off) = (true, None, false);
     }
 
-    /// The consumer begins with this partition, wherever it was read before.
+    /// Resets the position of a partition, so that the consumer can start at any offset.
     pub fn begin(&mut self, of: &TopicPartition) {
         if let Some(ahead) = self.partitions.get_mut(of) {
             let is_paused = ahead.is_paused;
@@ -83,8 +84,9 @@ impl Assigned {
         }
     }
 
-    /// What lies here of a partition from `offset` on. `None` for what has been given before: a worker that is behind
-    /// asks for it in turn with those who read on, and if the place went back and forth, nobody would get anything.
+    /// Returns the prefetched records from `offset` on, or `None` if that is before the position. A
+    /// lagging worker alternates with those that read ahead, and seeking back and forth would
+    /// starve them all.
     pub fn take(
         &mut self,
         from: &TopicPartition,
@@ -137,7 +139,7 @@ impl Ahead {
         self.bytes >= AHEAD_BYTES_MAX
     }
 
-    /// Takes in a record that follows the others. Whether it is of use.
+    /// Appends the next record. Returns whether it was kept.
     pub fn push(&mut self, record: Record) -> bool {
         let is_read = matches!(self.reading, Reading::From(at) if at <= record.offset);
         if is_read {
@@ -147,7 +149,7 @@ impl Ahead {
         is_read
     }
 
-    /// Reads from `offset` on instead.
+    /// Drops the prefetched records, and requests a seek to `offset`.
     pub fn want(&mut self, offset: i64) {
         self.reading = Reading::Wanted(offset);
         self.records.clear();
@@ -208,13 +210,13 @@ mod tests {
         }
     }
 
-    /// The offsets that are given from `offset` on.
+    /// Returns the offsets of the records that are taken from `offset` on.
     fn taken(assigned: &mut Assigned, offset: i64) -> Option<Vec<i64>> {
         let stretch = assigned.take(&orders(), offset, BYTES).expect("held")?;
         Some(stretch.records.iter().map(|r| r.offset).collect())
     }
 
-    /// The thread that polls has found the place, and some records there.
+    /// Acts as the polling thread: completes the seek, and adds some records.
     fn read_on(assigned: &mut Assigned, offset: i64, count: i64) {
         let ahead = assigned.partitions.get_mut(&orders()).expect("assigned");
         assert_eq!(ahead.reading, Reading::Wanted(offset));

@@ -1,6 +1,7 @@
-//! Reads again what the member of the group has passed, for workers that are behind.
+//! Rereads records that the group member has passed, for lagging workers.
 //!
-//! It has a client of its own, in no group: the member stays where it is, and nobody waits for the slow ones.
+//! It has its own client, outside any group. The member keeps its position, so slow workers delay
+//! no others.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -17,7 +18,7 @@ use crate::oauth::Tokens;
 use crate::options::Options;
 use crate::reader::{self, Client, code};
 
-/// How long one look for records takes at most.
+/// Timeout of one poll.
 const POLL: Duration = Duration::from_millis(100);
 
 pub(super) struct Behind {
@@ -31,7 +32,8 @@ pub(super) struct Behind {
 impl Behind {
     pub fn new(options: &Options) -> Self {
         let mut config = options.onlooker();
-        // What is asked for is there. A server that waits for more would keep the next partition waiting.
+        // The requested records exist already. A broker that waited for more would delay the next
+        // partition.
         config.set("fetch.wait.max.ms", "10");
         Self {
             config,
@@ -41,7 +43,7 @@ impl Behind {
         }
     }
 
-    /// What a partition holds from `offset` on.
+    /// Returns the records of a partition from `offset` on.
     pub async fn fetch(
         &self,
         from: &TopicPartition,
@@ -62,7 +64,7 @@ impl Behind {
         read.await.map_err(outage)?
     }
 
-    /// To drop a client may take a moment.
+    /// Closes the client, which can block briefly.
     pub async fn close(&self) {
         let client = self.client.clone();
         let _ = tokio::task::spawn_blocking(move || lock(&client).take()).await;
@@ -87,12 +89,12 @@ fn read(
     added.map_err(outage)?;
     client.assign(&list).map_err(outage)?;
     let stretch = take(client, format, offset, bytes_max);
-    // Nothing more is fetched. What lies here already is dropped with the assignment.
+    // Stops fetching, and drops the prefetched records.
     client.unassign().map_err(outage)?;
     stretch
 }
 
-/// What comes with the first answers.
+/// Returns the records of the first fetch responses.
 fn take(
     client: &Client,
     format: Format,
@@ -111,10 +113,11 @@ fn take(
                 records.push(format.decode(&message));
             }
             None if !records.is_empty() => break,
-            // That nothing came says nothing: the consumer asks again.
+            // An empty result is harmless, because the consumer fetches again.
             Some(Err(KafkaError::PartitionEOF(_))) => break,
             Some(Err(error)) if code(&error) == Code::AutoOffsetReset => break,
-            // It connects again by itself; and nobody needs the group that it may not ask about.
+            // librdkafka reconnects by itself, and a denied request about the unused group does not
+            // matter.
             Some(Err(error)) => tracing::debug!(%error, "read error; continuing"),
             None => {}
         }

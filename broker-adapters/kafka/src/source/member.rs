@@ -1,5 +1,5 @@
-//! A member of a group, in a thread of its own: only that thread polls and seeks, so that nothing of an old
-//! place is taken for a record of a new one.
+//! A group member, in a thread of its own. Only that thread polls and seeks, so a record from
+//! before a seek is never mistaken for one after it.
 
 use std::error::Error;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,7 +24,7 @@ use crate::oauth::Tokens;
 use crate::options::Options;
 use crate::reader::code;
 
-/// How long the thread waits for records before it looks what else there is to do.
+/// How long the thread waits for records before it checks for other work.
 const POLL: Duration = Duration::from_millis(50);
 const PATIENCE: Duration = Duration::from_secs(2);
 
@@ -33,7 +33,7 @@ pub(super) type Client = BaseConsumer<Ears>;
 /// What the thread and the source share.
 pub(super) struct Shared {
     assigned: Mutex<Assigned>,
-    /// Counts how often there was something new.
+    /// Counts the new records, seeks and assignments.
     pub news: watch::Sender<u64>,
 }
 
@@ -128,13 +128,13 @@ impl Member {
 
 impl Drop for Member {
     fn drop(&mut self) {
-        // The thread is the last one to hold the client, and leaves the group: that takes a moment.
+        // The thread must drop the client last, because leaving the group blocks briefly.
         self.client.take();
         self.stop.store(true, Ordering::Release);
     }
 }
 
-/// Does what the consumer wishes: to read elsewhere, or on.
+/// Seeks and resumes the partitions that the consumer has requested.
 fn serve(client: &Client, shared: &Shared) {
     let mut assigned = shared.assigned();
     if !std::mem::take(&mut assigned.has_wishes) {
@@ -159,7 +159,7 @@ fn serve(client: &Client, shared: &Shared) {
         let mut assigned = shared.assigned();
         let ahead = assigned.partitions.get_mut(&of);
         match (ahead, reading) {
-            // It may want to be elsewhere by now.
+            // The consumer may have requested another offset meanwhile.
             (Some(ahead), Ok(reading)) if ahead.reading == Reading::Wanted(offset) => {
                 ahead.reading = reading;
                 drop(assigned);
@@ -227,8 +227,8 @@ fn poll(client: &Client, shared: &Shared, format: Format) {
     }
 }
 
-/// Some partition has lost the place where it was read, and stands still: all begin again, and each one looks
-/// whether its place is there.
+/// Reassigns all partitions, because one has stalled at an offset that is out of range. Each then
+/// seeks again, which checks its offset.
 fn begin_again(client: &Client, shared: &Shared) -> Result<(), KafkaError> {
     let list = client.assignment()?;
     from_the_beginning(&list);
@@ -244,15 +244,16 @@ fn begin_again(client: &Client, shared: &Shared) -> Result<(), KafkaError> {
     Ok(())
 }
 
-/// Only a partition that is being read can be told to go elsewhere: so each begins anywhere.
+/// librdkafka can seek only in a partition that it is fetching, so each one needs some start
+/// offset.
 fn from_the_beginning(list: &TopicPartitionList) {
     for mut element in list.elements() {
-        // It fails for offsets that there are not.
+        // This fails only for an invalid offset.
         let _ = element.set_offset(Offset::Beginning);
     }
 }
 
-/// Hears of assignments, in the thread that polls.
+/// Receives rebalances and errors from librdkafka, in the polling thread.
 pub(super) struct Ears(Arc<Shared>, Tokens);
 
 impl ClientContext for Ears {
@@ -292,7 +293,8 @@ impl ConsumerContext for Ears {
                 self.0.assigned().assign(own.collect());
                 self.0.tell();
             }
-            // Others may have them until the next assignment. Otherwise it is this one that goes on.
+            // Other members may own lost partitions until the next assignment. After a normal
+            // revocation, this member continues.
             Rebalance::Revoke(_) if client.assignment_lost() => {
                 self.0.assigned().partitions.clear();
             }

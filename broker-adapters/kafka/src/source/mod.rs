@@ -20,9 +20,9 @@ use assigned::Assigned;
 use behind::Behind;
 use member::{Member, Shared};
 
-/// How long a server may take for an answer.
+/// Timeout of a request to a broker.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// How long the first assignment may take before the consumer is told that there is none.
+/// How long the first assignment may take before the consumer gets an outage.
 const ASSIGNED_WITHIN: Duration = Duration::from_secs(15);
 
 /// A Kafka cluster as a source of records.
@@ -30,16 +30,16 @@ pub(crate) struct KafkaSource {
     options: Options,
     group: String,
     shared: Arc<Shared>,
-    /// `None` until somebody asks for partitions.
+    /// `None` until the first call of [`Source::partitions`].
     member: Mutex<Option<Member>>,
-    /// Reads again what the member has passed.
+    /// Rereads records that the member has passed.
     behind: Behind,
     told: Mutex<Told>,
-    /// The news that [`Source::changed`] has told of.
+    /// The change count at which [`Source::changed`] last returned.
     seen: AtomicU64,
 }
 
-/// What [`Source::partitions`] has told.
+/// What [`Source::partitions`] last returned.
 #[derive(Default)]
 struct Told {
     assignment: u64,
@@ -47,8 +47,9 @@ struct Told {
 }
 
 impl Told {
-    /// The partitions of `now`, but for those that went and came back since the last time: the consumer has
-    /// to forget them once, for somebody else may have read on meanwhile. Whether some were held back.
+    /// Takes the partitions of `now`, except those that were revoked and reassigned since the last
+    /// call. The consumer must drop those once, because another member may have advanced them.
+    /// Returns whether any were left out.
     fn tell(&mut self, now: &Assigned) -> bool {
         let last = std::mem::replace(&mut self.assignment, now.count);
         let stays =
@@ -73,7 +74,7 @@ impl KafkaSource {
         }
     }
 
-    /// Asks the server something, in a thread that may block.
+    /// Sends a request to the cluster, in a thread that may block.
     async fn ask<T: Send + 'static>(
         &self,
         question: impl FnOnce(&member::Client) -> Result<T, KafkaError> + Send + 'static,
@@ -154,7 +155,7 @@ impl Source for KafkaSource {
         if let Err(SourceError::OffsetOutOfRange { offset, end, .. }) = &read
             && offset > end
         {
-            // The topic was made anew, and the member's place in it is of the old one.
+            // The topic was re-created, and the member's position belongs to the old one.
             self.shared.assigned().begin(from);
         }
         read
@@ -191,7 +192,7 @@ impl Source for KafkaSource {
     ) -> Result<(), SourceError> {
         let mut list = TopicPartitionList::new();
         for (of, offset) in next {
-            // Whoever has a partition now commits its offsets.
+            // Only the current owner of a partition commits its offsets.
             if self.shared.assigned().partitions.contains_key(of) {
                 let offset = Offset::Offset(*offset);
                 let added = list.add_partition_offset(&of.topic, of.partition, offset);
@@ -214,7 +215,7 @@ impl Source for KafkaSource {
 
     async fn close(&self) {
         let member = lock(&self.member).take();
-        // It tells the group, so that others need not wait for its silence.
+        // Leaving the group spares the other members the session timeout.
         let _ = tokio::task::spawn_blocking(move || member.map(Member::leave)).await;
         self.behind.close().await;
     }

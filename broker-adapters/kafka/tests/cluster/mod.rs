@@ -144,7 +144,7 @@ impl Load {
     }
 }
 
-/// `OUTBOX_KILLS=100` kills as often.
+/// Set `OUTBOX_KILLS=100` for 100 kills.
 #[test]
 fn a_cluster_loses_its_leader_again_and_again_and_no_message() {
     let kills = std::env::var("OUTBOX_KILLS").map_or(3, |kills| kills.parse().expect("a number"));
@@ -219,7 +219,7 @@ async fn reassignment_moves_every_leader(nodes: &Nodes, topic: &'static str, onc
             .await;
     }
     load.advances().await;
-    // Without transactions, the producer's state can expire between a batch and its repetition.
+    // Without transactions, the producer's state can expire between a batch and its retry.
     load.finish(nodes, once).await;
 }
 

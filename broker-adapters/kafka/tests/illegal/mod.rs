@@ -1,4 +1,4 @@
-//! Records that Kafka refuses, with others in their batch.
+//! Records that Kafka rejects, in a batch with valid ones.
 
 use std::time::Duration;
 
@@ -11,7 +11,8 @@ use tokio::time::timeout;
 use crate::formats::with;
 use crate::stand::{Kafka, PARTITIONS};
 
-/// A topic that is compacted refuses a whole batch for one record without a key. Only that one dies.
+/// A compacted topic rejects a whole batch for one record without a key. Only that message becomes
+/// dead.
 pub async fn an_illegal_record_dies_alone<const ONCE: bool>(stand: &Kafka<ONCE>) {
     stand.create("compacted").await;
     stand.set("compacted", "cleanup.policy", "compact").await;

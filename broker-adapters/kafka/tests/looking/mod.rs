@@ -1,4 +1,4 @@
-//! Somebody who only looks, in front of a producer with and without transactions.
+//! The reader for reconciliation, with a transactional and a plain producer.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use rdkafka::{Offset, TopicPartitionList};
 use crate::stand::{Kafka, PARTITIONS};
 
 const LONG: Duration = Duration::from_secs(30);
-/// What the client calls itself: no server may hear of it.
+/// The reader's group ID, which no broker may learn.
 const GROUP: &str = "outbox-onlooker";
 
 pub async fn every_record_is_seen<const ONCE: bool>(stand: &Kafka<ONCE>) {

@@ -103,8 +103,8 @@ fn each_partitioner_agrees_with_librdkafka() {
     });
 }
 
-/// Returns a certificate and its key, as Kafka's security guide makes them: version 1, with the host
-/// name only in the subject.
+/// Returns a certificate and its key, as Kafka's security guide makes them: version 1, with the
+/// host name only in the subject.
 fn plain_certificate() -> Result<[Vec<u8>; 2], openssl::error::ErrorStack> {
     let key = PKey::from_rsa(Rsa::generate(2048)?)?;
     let mut name = X509Name::builder()?;

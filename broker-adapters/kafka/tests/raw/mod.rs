@@ -1,4 +1,4 @@
-//! Kafka's framing, for the requests that librdkafka lacks and for a proxy that reads along.
+//! Kafka's framing, for the requests that librdkafka lacks and for a proxy that inspects them.
 
 use std::io;
 

@@ -1,5 +1,5 @@
-//! Apache Kafka behind a proxy, with a user who must say its password, and librdkafka's own consumer to look
-//! into it.
+//! Apache Kafka behind a proxy, with a password login. librdkafka's own consumer inspects its
+//! topics.
 
 use std::collections::HashSet;
 use std::path::Path;
@@ -22,12 +22,12 @@ use rdkafka::error::KafkaError;
 use rdkafka::message::{Headers, Message};
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 
-/// The user that the adapter is.
+/// The user that the adapter logs in as.
 const USER: &str = "outbox";
 /// Partitions of each topic.
 pub const PARTITIONS: i32 = 4;
-/// The nodes with a copy of each: the second one is never there, so that a topic which asks for two copies in
-/// sync takes nothing.
+/// The replicas of each partition. The second node never runs, so a topic that requires two in-sync
+/// replicas accepts nothing.
 const COPIES: [i32; 2] = [1, 2];
 const LONG: Duration = Duration::from_secs(30);
 
@@ -131,7 +131,7 @@ impl<const ONCE: bool> Kafka<ONCE> {
         );
         let made = admin.create_topics([&new], &options).await;
         made.expect("an answer")[0].as_ref().expect("a topic");
-        // The node that made it learns of it a moment later.
+        // The node's metadata shows the new topic a moment later.
         let has_leaders = || {
             let metadata = admin
                 .inner()
@@ -145,7 +145,7 @@ impl<const ONCE: bool> Kafka<ONCE> {
         }
     }
 
-    /// Past the proxy, as somebody who may do everything.
+    /// Returns a configuration that bypasses the proxy and has every permission.
     pub fn client(&self) -> ClientConfig {
         let mut config = ClientConfig::new();
         config.set("bootstrap.servers", self.node.get().address());
@@ -166,13 +166,13 @@ impl<const ONCE: bool> Kafka<ONCE> {
         deleted.expect("deleted");
     }
 
-    /// Everybody may look into any group but this one.
+    /// Denies access to this group only.
     #[allow(dead_code, reason = "not every test looks")]
     pub fn forbid_group(&self, group: &str) {
         kafka::forbid_group(&self.node.get(), USER, group).expect("a right is taken");
     }
 
-    /// Takes the right to read a topic.
+    /// Revokes the permission to read a topic.
     #[allow(dead_code, reason = "not every test looks")]
     pub fn forbid_reading(&self, topic: &str) {
         kafka::forbid_reading(&self.node.get(), USER, topic).expect("a right is taken");
@@ -225,7 +225,7 @@ fn start(
         ("listener.name.tls.ssl.keystore.location", &keystore),
         // The largest payload of an outbox has to pass, with its headers.
         ("message.max.bytes", "2097152"),
-        // A name with a typing error must not become a topic, whoever asks for it.
+        // A mistyped name must not create a topic, even where the broker would allow that.
         ("auto.create.topics.enable", "true"),
     ];
     let settings = [&settings[..], &RIGHTS].concat();
@@ -234,7 +234,7 @@ fn start(
     server
 }
 
-/// What is in a topic, by a client of these settings.
+/// Reads a topic with a client that has these settings.
 pub async fn look(mut client: ClientConfig, topic: &str, count: usize) -> Vec<Opened> {
     client
         .set("group.id", "nobody")
@@ -276,7 +276,7 @@ fn read(config: &ClientConfig, topic: &str, count: usize) -> Vec<Opened> {
                 read.push(opened);
             }
             Err(KafkaError::PartitionEOF(partition)) => drop(ended.insert(partition)),
-            // It is being started again.
+            // The broker is restarting.
             Err(_) => {}
         }
     }

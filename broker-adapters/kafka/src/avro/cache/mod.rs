@@ -38,7 +38,8 @@ pub(super) struct Cache {
     pub registry: Registry,
     subjects: Mutex<HashMap<String, Arc<Entry>>>,
     reads: Semaphore,
-    /// When a call last waited in vain for a stale schema. Other subjects do not repeat that wait.
+    /// When a call last timed out waiting for a stale schema. Other subjects do not repeat that
+    /// wait.
     silent_at: Mutex<Option<Instant>>,
 }
 

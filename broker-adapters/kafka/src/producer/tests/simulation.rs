@@ -13,7 +13,8 @@ const CALLERS: Seq = 5;
 const KEYS: Seq = 4 * CALLERS;
 const MESSAGES: Seq = 200;
 
-/// Sends the messages of its own keys in small calls. Those keys share partitions with other callers.
+/// Sends the messages of its own keys in small calls. Those keys share partitions with other
+/// callers.
 async fn caller(broker: Arc<dyn Broker>, number: Seq, cancel: Arc<Notify>) {
     let seqs = (0..MESSAGES).filter(|seq| seq % CALLERS == number);
     let all: Vec<_> = seqs
@@ -29,7 +30,8 @@ async fn caller(broker: Arc<dyn Broker>, number: Seq, cancel: Arc<Notify>) {
     }
 }
 
-/// Only cancelled calls and repeatedly dropped connections can cause duplicates. Odd seeds have them.
+/// Only cancelled calls and repeatedly dropped connections can cause duplicates. Odd seeds have
+/// them.
 async fn run(seed: u64) {
     let (mut cluster, mut rng) = (Cluster::start(BROKERS).await, StdRng::seed_from_u64(seed));
     let (broker, cancel) = (connect(&cluster.address()), Arc::new(Notify::new()));
