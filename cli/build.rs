@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Whoever builds from a source without its history says the commit here, or any other mark of their own.
+/// Sets the commit, or any other label, for a build from sources without git history.
 const COMMIT: &str = "OUTBOX_COMMIT";
 
 fn main() {
@@ -28,24 +28,25 @@ fn link_allocator_settings() {
     }
 }
 
-/// The commit of the project's own repository. Builds for tests do not ask: each commit would build the program anew.
+/// Returns the commit of the project's own repository. Test builds skip this, or each commit would
+/// rebuild the binary.
 fn built_from() -> Option<String> {
     if variable("PROFILE") != "release" {
         return None;
     }
     let root = Path::new(&variable("CARGO_MANIFEST_DIR")).join("..");
-    // An archive that was unpacked somewhere in another repository was not built from that one's commits.
+    // Sources that were unpacked inside another repository must not get that repository's commit.
     let repository = PathBuf::from(git(&root, &["rev-parse", "--show-toplevel"])?);
     if repository.canonicalize().ok()? != root.canonicalize().ok()? {
         return None;
     }
-    // It grows with whatever moves the head.
+    // The reflog grows whenever HEAD moves.
     let moves = git(&root, &["rev-parse", "--git-path", "logs/HEAD"])?;
     println!("cargo::rerun-if-changed={}", root.join(moves).display());
     git(&root, &["rev-parse", "--short=12", "HEAD"])
 }
 
-/// What git answers; nothing when it is not there or knows no answer.
+/// Returns git's output, or `None` if git is missing or fails.
 fn git(folder: &Path, arguments: &[&str]) -> Option<String> {
     let asked = Command::new("git")
         .args(arguments)

@@ -1,4 +1,4 @@
-//! The brokers of the configured destinations: opened for a relay, or only looked at.
+//! Opens or checks the brokers of the configured destinations.
 
 mod inbox;
 
@@ -18,14 +18,14 @@ use crate::config::{DestinationSettings, InboxTarget};
 use crate::exit::{Exit, Problem};
 use crate::traces::traced;
 
-/// How long each broker has to say that it is one of ours.
+/// Timeout of a broker's check.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Stores that can publish to a destination at the same time, each with its own connections.
 const SHARED_INSTANCES: usize = 16;
 
-/// Opens the broker of each destination. One that is away is waited for; one that is not what its address
-/// says is not. Messages of a named store get its header.
+/// Opens the broker of each destination. An unavailable broker is no error, but one that does not
+/// match its address is. Messages of a named store get its header.
 pub async fn open(
     destinations: &[DestinationSettings],
 ) -> Result<BTreeMap<String, Arc<dyn Broker>>, Problem> {
@@ -110,11 +110,11 @@ async fn open_checked(
     Ok(brokers)
 }
 
-/// Whether a relay could publish to `destination` now, without opening or making anything.
+/// Checks that a relay could publish to `destination` now. Opens and creates nothing.
 ///
 /// # Errors
-/// [`Exit::Unreachable`] when nobody answers or what is there is damaged, [`Exit::Config`] when somebody else
-/// does.
+/// [`Exit::Unreachable`] if the broker does not respond or its log is corrupt. [`Exit::Config`] if
+/// another kind of server responds.
 pub async fn check(destination: &DestinationSettings) -> Result<(), Problem> {
     // A registry's subjects can be checked only by name.
     let address = destination.address();
@@ -150,11 +150,11 @@ pub async fn check_within(
     }
 }
 
-/// Whether the broker of `destination` is of a kind that can do what is asked of it. Opens no folder and
+/// Checks that the kind of broker supports the settings of `destination`. Opens no directory and
 /// connects to no server.
 ///
 /// # Errors
-/// [`Exit::Config`] when it is not.
+/// [`Exit::Config`] if it does not.
 pub async fn check_kind(destination: &DestinationSettings) -> Result<(), Problem> {
     let failed = |e: AddressError| unopened(&destination.destination.name, &e.into());
     let address = destination.address().map_err(failed)?;
@@ -186,7 +186,7 @@ pub fn check_store_placeholder(
     }
 }
 
-/// The broker of `destination`. A server is not tried before it is used.
+/// Returns the broker of `destination`. It connects to a server only at its first use.
 pub async fn connect(destination: &DestinationSettings) -> Result<Arc<dyn Broker>, Problem> {
     instance(destination, false).await
 }
@@ -234,7 +234,7 @@ fn server_address(destination: &DestinationSettings) -> Result<Address, String> 
     }
 }
 
-/// A log that is not there yet is made by its relay.
+/// A missing log passes, because its relay creates it.
 fn check_folder(name: &str, folder: &Path) -> Result<(), Problem> {
     if !folder.exists() {
         return Ok(());
@@ -268,7 +268,7 @@ fn refused(destination: &str, error: &CheckError) -> Problem {
     Problem::new(exit, told(destination, &error.to_string()))
 }
 
-/// A broker that fences and drops duplicates stores a message once, whatever becomes of the relay.
+/// Only a broker that fences and drops duplicates stores a message once even if the relay crashes.
 fn check_exactly_once(destination: &str, capabilities: Capabilities) -> Result<(), Problem> {
     if capabilities.fences && capabilities.drops_duplicates {
         return Ok(());

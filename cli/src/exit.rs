@@ -1,4 +1,5 @@
-//! How the process ends: one enum, one mapping from every error, one table in `docs/reference/cli.md`.
+//! How the process ends: one enum, one mapping from every error, one table in
+//! `docs/reference/cli.md`.
 
 use outbox_broker_adapters::ConnectError;
 use outbox_core::{InboxAdminError, StoreError};
@@ -9,30 +10,31 @@ use serde::Serialize;
 
 use crate::redact::redact;
 
-/// Exit status of the process. A test holds this list and the table in `docs/reference/cli.md` together.
+/// Exit status of the process. A test compares this list with the table in `docs/reference/cli.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 #[repr(u8)]
 pub enum Exit {
     /// It did what was asked.
     Ok = 0,
-    /// It ran, and what it looked for is not well: the demo lost a message, the doctor found an
-    /// error; or something unforeseen failed.
+    /// A check failed, for example because the demo lost a message or the doctor found an error.
+    /// Also any unexpected failure.
     Failed = 1,
     /// Unknown flag, missing argument. Nothing was read.
     Usage = 2,
     /// `outbox.toml`, an `OUTBOX_*` variable or a flag's value is wrong.
     Config = 3,
-    /// The input of `outbox send` is wrong, and what was valid before it is enqueued; or a ledger that is to be
-    /// compared cannot be read.
+    /// The input of `outbox send` is invalid, and the valid records before the error are enqueued.
+    /// Also a ledger that cannot be read.
     Input = 4,
-    /// The store or a broker cannot be reached, or the address to listen at is taken: the same command may
-    /// pass later.
+    /// The store or a broker cannot be reached, or the address to listen at is taken: the same
+    /// command may pass later.
     Unreachable = 5,
     /// The schema is missing, older or newer than this program.
     Schema = 6,
-    /// The store or the broker refuses, and a person has to decide: a copy, a sequence behind, in
-    /// recovery; a damaged log, a group that has members, a topic that is there already, a wrong password.
+    /// The store or the broker rejects the command, and an operator must decide. The store may be a
+    /// copy, be in recovery, or have a sequence that is behind. The broker may report a corrupt
+    /// log, a group with members, an existing topic, or a wrong password.
     Refused = 7,
     /// No such destination, message, topic, group or log.
     NotFound = 8,
@@ -87,7 +89,7 @@ impl Exit {
 pub struct Problem {
     /// How the process ends.
     pub exit: Exit,
-    /// What, where, the limit and the cure, with every password masked.
+    /// What failed and why, with a hint. Every password is masked.
     pub text: String,
 }
 
@@ -148,7 +150,8 @@ impl From<RelayError> for Problem {
     }
 }
 
-/// An address that somebody else listens at is like a store that is away: wait, or look for who has it.
+/// An address that is in use counts as unreachable: the user can wait, or find the process that has
+/// it.
 impl From<&HttpError> for Exit {
     fn from(error: &HttpError) -> Self {
         match error {
@@ -162,7 +165,7 @@ impl From<&ConnectError> for Exit {
     fn from(error: &ConnectError) -> Self {
         match error {
             ConnectError::Local(_) => Self::Unreachable,
-            // What stands in the file, or in a file that it names.
+            // An error in the configuration file, or in a file that it names.
             _ => Self::Config,
         }
     }

@@ -37,11 +37,11 @@ use output::Output;
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// How long the tasks that are left when a command has ended may take to end.
+/// How long the remaining tasks may take to end after a command.
 const RUNTIME_END_MAX: Duration = Duration::from_secs(10);
 
-/// A busy thread of the broker looks for what has arrived after so many tasks. With tokio's 61, a request would not be seen while
-/// sixty of other users are worked on.
+/// A busy thread of the broker polls for I/O after this many tasks. With tokio's 61, a request
+/// would go unnoticed while sixty of other users are processed.
 const BROKER_EVENT_INTERVAL: u32 = 7;
 
 /// When the process started.
@@ -90,18 +90,18 @@ fn run(cli: &Cli, output: Output) -> Result<Exit, Problem> {
         .enable_all()
         .build()
         .map_err(|e| Problem::new(Exit::Failed, format!("start the runtime: {e}")))?;
-    // Without it the daemon works as well.
+    // The daemon also works if the watchdog cannot start.
     let _watchdog = daemon.then(|| outbox_relay::Watchdog::start(runtime.handle()));
     let ended = runtime.block_on(commands::run(cli, &settings, output));
     if !daemon {
         runtime.block_on(store::close());
     }
-    // What has to end has ended, and a task that hangs must not keep the process.
+    // The command has finished, and a task that hangs must not keep the process alive.
     runtime.shutdown_timeout(RUNTIME_END_MAX);
     ended
 }
 
-/// The settings as they are now, for the command line that this process was started with.
+/// Loads the current settings again, with the command line of this process.
 fn configured() -> Result<config::Settings, Problem> {
     config::Settings::load(&overrides()?)
 }
@@ -112,7 +112,7 @@ fn overrides() -> Result<config::Overrides, Problem> {
     Ok(cli.overrides(utf8_variables()))
 }
 
-/// Help and version are no errors. A wrong command line is told in clap's words, or as JSON.
+/// Prints the help, the version, or a usage error. The error has clap's text, also in JSON.
 fn usage(error: &clap::Error) -> Exit {
     if !error.use_stderr() {
         // A closed stdout (`outbox --help | head`) is no reason to fail.
@@ -138,7 +138,7 @@ fn utf8_variables() -> impl Iterator<Item = (String, String)> {
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
 }
 
-/// Variables that are no settings.
+/// Variables that are not settings.
 const KNOWN_VARIABLES: [&str; 5] = [
     // The install instructions use these two.
     "OUTBOX_GIT",
@@ -148,7 +148,7 @@ const KNOWN_VARIABLES: [&str; 5] = [
     config::BROKER_PASSWORD_VARIABLE,
 ];
 
-/// A mistyped variable would otherwise be a setting that silently is not in force.
+/// A mistyped variable would otherwise be ignored silently.
 fn warn_about_unknown_variables(overrides: &config::Overrides) {
     let settings = config::Settings::default().in_force();
     let settings: Vec<String> = settings.keys().map(|key| config::variable(key)).collect();

@@ -1,4 +1,4 @@
-//! What goes to stdout and stderr: one JSON document, or text for a person; never both.
+//! Prints to stdout and stderr: either one JSON document or text, never both.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -14,7 +14,7 @@ use serde::Serialize;
 use crate::exit::{Exit, Problem};
 pub use outbox_operations::text::{line, thousands};
 
-/// How a command speaks.
+/// The output format of a command.
 #[derive(Clone, Copy, Debug)]
 pub struct Output {
     /// One JSON document on stdout instead of text.
@@ -45,7 +45,7 @@ impl Output {
         CAPTURED.scope(RefCell::default(), captured).await
     }
 
-    /// Prints a line for a person to stderr.
+    /// Prints a line of text to stderr, except with `--json`.
     pub fn note(self, text: &str) {
         let keep = |printed: &RefCell<Printed>| printed.borrow_mut().text.extend([text, "\n"]);
         if !self.json && CAPTURED.try_with(keep).is_err() {
@@ -108,7 +108,7 @@ impl Output {
         };
     }
 
-    /// A progress bar on stderr: hidden with `--json`, and when nobody watches.
+    /// Returns a progress bar on stderr. It is hidden with `--json`, and without a terminal.
     pub fn progress(self, len: u64, what: &'static str, unit: Unit) -> ProgressBar {
         if self.json || is_captured() || !io::stderr().is_terminal() {
             return ProgressBar::hidden();
@@ -155,7 +155,7 @@ impl Output {
 pub enum Unit {
     /// Bytes of a file.
     Bytes,
-    /// Things.
+    /// Items.
     Count,
 }
 

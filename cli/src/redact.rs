@@ -2,7 +2,7 @@
 
 use percent_encoding::percent_decode_str;
 
-/// What stands in place of a password.
+/// Replaces a password.
 const MASK: &str = "***";
 
 /// The parameters whose values are shown.
@@ -36,8 +36,8 @@ const SHOWN: [&str; 25] = [
 
 /// `text` with the password of every URL in it masked: `postgres://app:***@db/shop`.
 ///
-/// It covers `scheme://user:password@host` and `?password=…`, wherever they stand in the text.
-/// A password with a raw `@` or `/` in it is masked up to the last `@` of the word.
+/// It covers `scheme://user:password@host` and `?password=…`, anywhere in the text. A password with
+/// a raw `@` or `/` in it is masked up to the last `@` of the word.
 pub fn redact(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
@@ -52,8 +52,8 @@ pub fn redact(text: &str) -> String {
     without_misplaced_section(&without_password_parameter(&out))
 }
 
-/// The URL `url`, and nothing around it, without whatever may be a secret: a password may hold any character here,
-/// and a mistyped parameter one's password.
+/// Masks everything in a single URL that may be a secret. Here a password may contain any
+/// character, and a mistyped parameter may hold one.
 pub fn redact_url(url: &str) -> String {
     let is_path = ["log:", "sqlite:"].iter().any(|kind| url.starts_with(kind));
     if !is_path && url.split(':').next().is_some_and(|head| head.contains('=')) {
@@ -66,7 +66,7 @@ pub fn redact_url(url: &str) -> String {
             false => url.to_owned(),
         };
     };
-    // `user:pass?word@host`: what looks like a query is none before there was a host.
+    // In `user:pass?word@host`, the `?` comes before the host, and so begins no query.
     let is_place =
         |place: &str| place.contains(['@', '/']) || !place.contains(':') || !rest.contains('@');
     let place_end = rest.find('?').filter(|&at| is_place(&rest[..at]));
@@ -130,7 +130,8 @@ fn without_user_password(authority: &str) -> String {
     }
 }
 
-/// serde quotes a string that was written in place of a table. It may be a key or a list of options.
+/// serde quotes a string that was written in place of a table. It may be a key or a list of
+/// options.
 fn without_misplaced_section(text: &str) -> String {
     const START: &str = "invalid type: string \"";
     let ends = ["\", expected struct ", "\", expected a map"];

@@ -6,8 +6,8 @@ use tokio_util::sync::CancellationToken;
 use crate::exit::{Exit, Problem};
 use crate::output::Output;
 
-/// A token that is cancelled by the first SIGINT or SIGTERM. A second signal ends the process at
-/// once, as a kill would: whoever presses Ctrl-C twice does not want to wait.
+/// Returns a token that the first SIGINT or SIGTERM cancels. A second signal ends the process at
+/// once, because a user who presses Ctrl-C twice does not want to wait.
 ///
 /// # Errors
 /// When the process may not handle signals.
@@ -32,8 +32,8 @@ pub fn hangup() -> Result<Signal, Problem> {
     signal(SignalKind::hangup()).map_err(unusable)
 }
 
-/// Ends the process with the first signal, for commands that have nothing to finish; what they were doing may
-/// block a thread.
+/// Ends the process with the first signal, for commands that have nothing to finish; what they were
+/// doing may block a thread.
 ///
 /// # Errors
 /// As [`shutdown`].
@@ -46,7 +46,7 @@ pub fn end_at_once(output: Output) -> Result<(), Problem> {
     Ok(())
 }
 
-/// What whoever reads is told when a command did not come to its end.
+/// Returns the error of an interrupted command.
 pub fn interrupted() -> Problem {
     outbox_operations::Error::Interrupted.into()
 }
@@ -74,7 +74,7 @@ impl Signals {
         })
     }
 
-    /// `recv` is cancel-safe: a signal that the other arm wins over is not lost, it is moot.
+    /// `recv` is cancel-safe, so the signal of the other arm is not lost.
     async fn next(&mut self) {
         tokio::select! { _ = self.interrupt.recv() => {}, _ = self.terminate.recv() => {} }
     }

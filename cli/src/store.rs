@@ -27,7 +27,7 @@ pub use mysql::roles_script as mysql_roles_script;
 pub use names::NameQuery;
 pub use sqlite::close;
 
-/// A store's address, told apart by its scheme.
+/// A store's URL, classified by its scheme.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoreUrl {
     /// `postgres://…`, or any other form in `docs/guides/postgres.md`
@@ -141,17 +141,17 @@ impl UnsharedStore {
 /// What to do about an embedded store that is not there yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IfMissing {
-    /// Make it: nobody else would, for it belongs to this machine's processes alone.
+    /// Create it. Only this machine's processes use it, so nothing else would.
     Create,
-    /// Say so: an operator's question must not leave an empty store behind.
+    /// Fail, because an operator's query must not leave an empty store behind.
     Fail,
 }
 
 /// The ports of one kind of store, at one address. Nothing is opened until a method asks for it.
 #[async_trait]
 pub trait Backend: Send + Sync {
-    /// Opens the store. An embedded one is also brought to this program's schema when it may be
-    /// created; one on a server is migrated by `outbox migrate` only.
+    /// Opens the store. With [`IfMissing::Create`], an embedded one is also migrated. Only
+    /// `outbox migrate` migrates a store on a server.
     async fn open(&self, missing: IfMissing) -> Result<OpenStore, Problem>;
 
     /// Like [`Self::open`], but this process keeps no reference to the store.
@@ -171,8 +171,8 @@ pub trait Backend: Send + Sync {
     /// Opens the inbox in this database, which need not hold an outbox.
     async fn inbox(&self) -> Result<Arc<dyn InboxAdmin>, Problem>;
 
-    /// Where prepared messages are kept: over connections of their own, so that those who prepare
-    /// many delay nobody.
+    /// Opens the port for prepared messages. It has its own connections, so busy clients delay no
+    /// other work.
     async fn prepared(&self) -> Result<Arc<dyn PreparedStore>, Problem>;
 
     /// Creates or upgrades the schema. Returns its version, and the steps that this login lacked
@@ -247,7 +247,7 @@ pub fn backend(settings: &StoreSettings) -> Result<Box<dyn Backend>, Problem> {
 /// Opens the configured store: see [`Backend::open`].
 ///
 /// # Errors
-/// [`Exit::Unreachable`] and what the store said, without the password.
+/// [`Exit::Unreachable`] with the store's error, without the password.
 pub async fn open(settings: &StoreSettings, missing: IfMissing) -> Result<OpenStore, Problem> {
     backend(settings)?.open(missing).await
 }

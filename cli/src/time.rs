@@ -76,14 +76,14 @@ fn iso_time(text: &str) -> Option<Time> {
 /// A moment: an age such as `1h`, or a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Moment {
-    /// So long before now.
+    /// This long before now.
     Ago(Span),
-    /// Then.
+    /// An absolute time.
     At(Time),
 }
 
 impl Moment {
-    /// The time itself.
+    /// Returns the absolute time.
     pub fn resolve(self, now: DateTime<Utc>) -> DateTime<Utc> {
         match self {
             Self::At(Time { at, has_zone }) => {
@@ -92,7 +92,7 @@ impl Moment {
                 }
                 at
             }
-            // An age beyond the calendar means "since ever".
+            // An age that overflows means the earliest possible time.
             Self::Ago(span) => chrono::Duration::from_std(span.0)
                 .ok()
                 .and_then(|age| now.checked_sub_signed(age))
@@ -126,7 +126,7 @@ pub fn between(moments: &[Moment], now: DateTime<Utc>) -> Option<(DateTime<Utc>,
     Some((from.resolve(now), to.resolve(now)))
 }
 
-/// A length of time for a person: `3s`, `4m`, `2h`, `5d`.
+/// Formats a duration briefly: `3s`, `4m`, `2h`, `5d`.
 pub fn short(seconds: f64) -> String {
     match seconds {
         s if s < 120.0 => format!("{s:.0}s"),

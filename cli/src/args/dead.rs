@@ -43,7 +43,7 @@ pub enum DeadMessages {
     Edit(DeadEdit),
 }
 
-/// The sub-commands about records that a consumer gave up.
+/// The subcommands for a consumer's dead letters.
 #[derive(Debug, Subcommand)]
 pub enum Letters {
     /// List consumers' dead letters; pass the consumer's database as --store

@@ -357,7 +357,7 @@ pub enum LogCommand {
 }
 
 impl LogCommand {
-    /// Where its log is.
+    /// Returns the flag that names the log's directory.
     pub fn folder(&self) -> &LogFolder {
         match self {
             Self::Tail(tail) => &tail.folder,
@@ -446,7 +446,7 @@ pub struct ConfigCheck {
 }
 
 impl Command {
-    /// Whether it finishes what is in flight when a signal asks it to stop.
+    /// Returns whether it finishes its in-flight work after SIGINT or SIGTERM.
     pub fn finishes(&self) -> bool {
         match self {
             Self::Demo(_) | Self::Relay(_) | Self::Broker(_) | Self::Send(_) => true,
@@ -457,7 +457,7 @@ impl Command {
         }
     }
 
-    /// Whether it asks what is configured. The others work whatever is wrong there.
+    /// Returns whether it needs the configuration. The other commands work even if that is invalid.
     pub fn is_configured(&self) -> bool {
         match self {
             Self::Health(health) => health.listen.is_none(),
@@ -501,7 +501,7 @@ impl Command {
         }
     }
 
-    /// Sections of the configuration of which it uses nothing that may be a secret.
+    /// Returns the sections of the configuration whose secrets it does not need.
     fn unused(&self) -> &'static [&'static str] {
         match self {
             Self::Config(_) => &[],
@@ -525,13 +525,13 @@ impl Command {
 }
 
 impl Cli {
-    /// The flags that override settings, with the process's variables below them.
+    /// Returns the flags and variables that override settings. Flags take precedence.
     pub fn overrides(&self, variables: impl Iterator<Item = (String, String)>) -> Overrides {
         let mut flags = Vec::new();
         let mut add = |flag, key, value: &Option<String>| {
             flags.extend(value.clone().map(|value| (flag, key, value)));
         };
-        // What needs no store must not ask for its secrets either.
+        // A command that needs no store must not require the store's secrets.
         let unused = (!self.command.uses_store()).then(|| "sqlite:unused".to_owned());
         let store = self.global.store.clone().or(unused);
         add("--store", "store.url", &store);

@@ -1,4 +1,4 @@
-//! The arguments of what an operator decides: destinations, unrouted messages, resends.
+//! The arguments of the operator's commands: destinations, unrouted messages and resends.
 
 use std::path::PathBuf;
 
@@ -74,7 +74,7 @@ pub enum Unrouted {
     },
 }
 
-/// What a command that cannot be taken back needs to be told.
+/// The flags that confirm or preview an irreversible command.
 #[derive(Clone, Debug, Default, Args)]
 pub struct Consent {
     /// Do not ask for confirmation; required without a terminal, and with --json

@@ -1,4 +1,5 @@
-//! `outbox topic`, `outbox group` and `outbox publisher`: what is asked of a running broker.
+//! The arguments of `outbox topic`, `outbox group` and `outbox publisher`, which use a running
+//! broker.
 
 use std::path::PathBuf;
 
@@ -6,7 +7,7 @@ use clap::{Args, Subcommand};
 
 use crate::time::Moment;
 
-/// Which running broker, and as whom.
+/// The address of a running broker, and the login.
 #[derive(Debug, Args)]
 pub struct Remote {
     /// Broker address [default: broker.advertise, or else broker.listen]

@@ -45,7 +45,8 @@ pub async fn check(target: &InboxTarget, database: &StoreSettings) -> Result<(),
     let opened = open_unshared(database, IfMissing::Fail).await;
     let store = opened.map_err(|e| CheckError::Unavailable(cause(e)))?.store;
     let checked = match within(target, &*store) {
-        // An operator's login need not be the relay's. That of `database` is.
+        // The store's login here may be an operator's. The login in the option `database` is always
+        // the relay's.
         Ok(broker) if target.is_own => broker.check_installed().await,
         Ok(broker) => broker.check().await,
         Err(problem) => Err(CheckError::Unfit(problem.to_owned())),
@@ -58,7 +59,7 @@ fn queue(store: &dyn Store) -> Result<Arc<dyn InboxAppender>, &'static str> {
     store.queue_port().ok_or(NO_QUEUE)
 }
 
-/// The errors of a connection speak of the store.
+/// Removes the mention of the store from a connection error.
 fn cause(problem: Problem) -> String {
     let prefixes = ["reach the store: ", "use the store: "];
     let bare = prefixes.iter().find_map(|p| problem.text.strip_prefix(p));

@@ -1,4 +1,4 @@
-//! `outbox adopt`: this store, a copy or one that was set back, is the one from now on.
+//! `outbox adopt`: makes a copied or restored store the authoritative one.
 
 use outbox_core::{Admin, Adoption};
 use outbox_operations::{adopt, visits};
@@ -8,7 +8,7 @@ use crate::args::Consent;
 use crate::exit::{Exit, Problem};
 use crate::output::{Output, table};
 
-/// Runs the command: says what it will do, and does it when it is told to.
+/// Runs the command: shows a preview, and adopts the store after a confirmation.
 pub async fn run(args: &Consent, admin: &dyn Admin, output: Output) -> Result<Exit, Problem> {
     let plan = adopt::plan(admin).await?;
     let before = plan.preview();
@@ -33,7 +33,7 @@ pub async fn run(args: &Consent, admin: &dyn Admin, output: Output) -> Result<Ex
     Ok(Exit::Ok)
 }
 
-/// Nobody but the person who is there can know that the original no longer publishes.
+/// Only the user can know that the original store no longer publishes.
 fn confirm(before: &Adoption, output: Output) -> Result<(), Problem> {
     const DOING: &str = "adopt the store";
     ask::require_terminal(DOING, output)?;

@@ -1,16 +1,16 @@
-//! Asks the person who is there before something is done that cannot be taken back.
+//! Asks the user to confirm an irreversible action.
 
 use std::io::{IsTerminal, Write};
 
 use crate::exit::{Exit, Problem};
 use crate::output::Output;
 
-/// Returns whether a person can be asked.
+/// Returns whether the command is interactive.
 pub(super) fn is_possible(output: Output) -> bool {
     !output.json && std::io::stdin().is_terminal()
 }
 
-/// Refuses where nobody can be asked. `doing` completes "failed to".
+/// Fails in non-interactive mode. `doing` completes "failed to".
 pub(super) fn require_terminal(doing: &str, output: Output) -> Result<(), Problem> {
     if is_possible(output) {
         return Ok(());
@@ -22,7 +22,7 @@ pub(super) fn require_terminal(doing: &str, output: Output) -> Result<(), Proble
     Err(Problem::new(Exit::Refused, text))
 }
 
-/// Asks; anything but yes is no.
+/// Asks `question`. Any reply other than yes declines.
 pub(super) fn confirm(doing: &str, question: &str, output: Output) -> Result<(), Problem> {
     require_terminal(doing, output)?;
     let mut answer = String::new();

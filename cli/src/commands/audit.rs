@@ -1,4 +1,4 @@
-//! `outbox audit`: who decided what.
+//! `outbox audit`: the log of operator actions.
 
 use chrono::{SecondsFormat, Utc};
 use outbox_core::{Admin, AuditFilter};

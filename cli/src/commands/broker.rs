@@ -14,7 +14,7 @@ use crate::config::Settings;
 use crate::exit::{Exit, Problem};
 use crate::output::Output;
 
-/// What was run, for `--json`: printed when it has stopped.
+/// What `--json` prints after the broker has stopped.
 #[derive(Debug, Serialize)]
 struct Stopped {
     stopped: bool,
@@ -27,11 +27,12 @@ pub async fn run(settings: &Settings, output: Output) -> Result<Exit, Problem> {
     let mut hangup = crate::signals::hangup()?;
     let http = http(settings);
     if http.is_some() {
-        // Before the broker asks for its metrics.
+        // The recorder must exist before the broker registers its metrics.
         outbox_relay::install_recorder();
     }
     if settings.file.is_none() {
-        // Whoever is in the wrong folder would find an empty log that is open to all.
+        // A user in the wrong directory would otherwise get an empty log without authentication,
+        // unnoticed.
         tracing::info!("no outbox.toml found: using defaults, flags and environment variables");
     }
     let broker = Broker::start(options(settings)).await.map_err(problem)?;
@@ -47,7 +48,7 @@ pub async fn run(settings: &Settings, output: Output) -> Result<Exit, Problem> {
         None => None,
     };
     loop {
-        // A signal that comes at the same time is moot.
+        // A simultaneous signal no longer matters.
         tokio::select! {
             () = shutdown.cancelled() => break,
             _ = hangup.recv() => reload(&broker, settings).await,
@@ -65,7 +66,7 @@ pub async fn run(settings: &Settings, output: Output) -> Result<Exit, Problem> {
     Ok(Exit::Ok)
 }
 
-/// Whether a broker could be started with this. Neither opens the log nor listens.
+/// Checks that a broker could start with `settings`. Neither opens the log nor listens.
 pub fn check(settings: &Settings) -> Result<(), Problem> {
     options(settings).examine().map_err(problem)?;
     match http(settings).filter(HttpOptions::is_exposed) {
@@ -81,8 +82,8 @@ fn http(settings: &Settings) -> Option<HttpOptions> {
     })
 }
 
-/// Takes over users, rules and certificates as they are configured by now. A mistake changes nothing. `started` is what
-/// else is in force.
+/// Reloads users, rules and certificates. An invalid configuration changes nothing. The other
+/// settings stay as in `started`.
 async fn reload(broker: &Broker, started: &Settings) {
     let settings = match crate::configured() {
         Ok(settings) => settings,
@@ -176,7 +177,7 @@ fn unserved(error: HttpError) -> Problem {
 
 fn problem(error: StartError) -> Problem {
     let exit = match &error {
-        // Waiting does not mend it.
+        // Retrying does not help with these.
         StartError::Log(
             OpenError::State { .. } | OpenError::Newer { .. } | OpenError::UnknownEntry { .. },
         ) => Exit::Refused,

@@ -13,7 +13,7 @@ struct Script {
     script: String,
 }
 
-/// Runs the command. It reads nothing: a shell asks for this while it starts.
+/// Runs the command. It reads no configuration, because a shell runs it at startup.
 pub fn run(args: &Completions, output: Output) -> Result<Exit, Problem> {
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut Cli::command(), "outbox", &mut script);

@@ -1,4 +1,4 @@
-//! `outbox config check`: reads every layer and prints what is in force, without secrets.
+//! `outbox config check`: reads every layer and prints the effective settings, without secrets.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -39,22 +39,23 @@ struct Checked {
     discovery: Vec<DiscoverySettings>,
     /// Destinations as the store will know them.
     destinations: Vec<Value>,
-    /// When ledgers are compared, and which.
+    /// The scheduled reconciliations.
     reconcile: Vec<ReconcileSettings>,
     /// Inboxes whose consumers are watched.
     inbox: Vec<InboxSettings>,
-    /// Who may prepare messages.
+    /// The clients that may prepare messages.
     prepared: Vec<ClientSection>,
-    /// Who may log in at `outbox broker`.
+    /// The users of `outbox broker`.
     users: Vec<String>,
-    /// What they may do.
+    /// Their permissions.
     rules: Vec<String>,
-    /// The files of `[broker.tls]`, and what is asked of clients.
+    /// The files of `[broker.tls]`, and what it requires of clients.
     tls: Vec<String>,
-    /// With `--connect`: what was asked, and what was wrong with it.
+    /// With `--connect`: each connection that was tried, and its error.
     #[serde(skip_serializing_if = "Option::is_none")]
     connections: Option<Vec<Connection>>,
-    /// With `--connect`: where the store says something else, which a relay that starts with this would change.
+    /// With `--connect`: what a relay with this configuration would change in the stored
+    /// destinations.
     #[serde(skip_serializing_if = "Option::is_none")]
     differences: Option<Vec<Difference>>,
 }
@@ -218,7 +219,7 @@ fn check_ports(settings: &Settings) -> Result<(), Problem> {
         ),
     ];
     for (names, one, other) in pairs {
-        // Port 0 takes any.
+        // Port 0 picks any free port.
         let taken = one.filter(|address| other == one && address.0.port() != 0);
         if let Some(address) = taken {
             let text = format!(
@@ -231,8 +232,8 @@ fn check_ports(settings: &Settings) -> Result<(), Problem> {
     Ok(())
 }
 
-/// Asks everything that a relay needs, and answers with the status of the first that is not well; and what is
-/// otherwise in the store, if that can be read.
+/// Connects to everything that a relay needs. Returns the exit status of the first failure, each
+/// result, and the differences from the store if that can be read.
 async fn connect(settings: &Settings) -> (Exit, Vec<Connection>, Option<Vec<Difference>>) {
     let (mut asked, mut differences) = (Vec::new(), None::<Vec<Difference>>);
     if settings.has_many_stores() {
@@ -279,7 +280,7 @@ async fn connect(settings: &Settings) -> (Exit, Vec<Connection>, Option<Vec<Diff
 async fn connect_store(settings: &Settings) -> (Result<(), Problem>, Option<Vec<Difference>>) {
     let store = match open_unshared(&settings.store, IfMissing::Fail).await {
         Ok(store) => store,
-        // A relay makes an embedded store that is not there yet.
+        // A relay creates a missing embedded store.
         Err(problem) if problem.exit == Exit::Schema && is_to_be_made(settings) => {
             return (Ok(()), None);
         }

@@ -65,8 +65,8 @@ pub(super) fn keeps_topics(address: &Address) -> bool {
     is_queue && address.option("format") != Some("raw")
 }
 
-/// Opens the broker of a destination for a consumer's dead letters. If their topics are the broker's
-/// names, a destination that maps names would send them to the wrong place.
+/// Opens the broker of a destination for a consumer's dead letters. If their topics are the
+/// broker's names, a destination that maps names would send them to the wrong place.
 pub(super) async fn publisher(
     settings: &Settings,
     name: &str,

@@ -1,4 +1,4 @@
-//! `outbox dead`: messages that did not go through.
+//! `outbox dead`: messages whose delivery has failed.
 
 mod edit;
 pub(super) mod planned;

@@ -1,4 +1,4 @@
-//! `outbox destination`: who serves the store's destinations, and decisions about them.
+//! `outbox destination`: lists, pauses, resumes, renames and removes destinations.
 
 use outbox_core::{Admin, Counting, Visitor};
 use outbox_operations::destination::{self, Changed, Listed};

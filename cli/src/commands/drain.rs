@@ -1,4 +1,5 @@
-//! `outbox group drain`: a backlog goes to a wider topic, and the consumers come back when they have read it.
+//! `outbox group drain`: moves a backlog to a topic with more partitions. The consumers return when
+//! they have read it.
 
 use outbox_broker::client::{ClientOptions, PublishRefusal};
 use outbox_broker_adapters::{Drain, DrainError, DrainPlan, DrainStep};
@@ -20,7 +21,7 @@ struct Drained<'a> {
     over: bool,
 }
 
-/// Moves until the group has read everything, or until it is told to stop.
+/// Moves records until the group has read them all, or until a signal.
 pub async fn run(
     args: &GroupDrain,
     options: ClientOptions,
@@ -97,7 +98,7 @@ impl From<DrainError> for Problem {
                 ..
             } => return error.into(),
             DrainError::Unreadable { .. } => Exit::Failed,
-            // A person has to decide.
+            // These need an operator.
             _ => Exit::Refused,
         };
         Self::new(exit, error.to_string())

@@ -54,7 +54,7 @@ struct Done<'a> {
     done: &'static str,
 }
 
-/// A group, with how far behind it is.
+/// A group with its lag.
 #[derive(Debug, Serialize)]
 struct Detail {
     group: String,
@@ -68,7 +68,7 @@ struct Detail {
 struct Offset {
     topic: String,
     partition: i32,
-    /// Null when nothing is.
+    /// Null if the group has committed no offset.
     committed: Option<i64>,
     /// Null when the partition is gone.
     end: Option<i64>,

@@ -5,7 +5,7 @@ use outbox_operations::dead::{Grouped, Place};
 
 use crate::output::{table, thousands};
 
-/// One table of all these groups. `act` says what can be done about a group.
+/// Returns one table of these groups. `act` is the hint for repairing a group.
 pub(super) fn human(all: &[&Grouped], act: &str) -> String {
     let groups: Vec<_> = all.iter().flat_map(|grouped| &grouped.groups).collect();
     let untried = all.iter().flat_map(|grouped| &grouped.untried);

@@ -1,4 +1,4 @@
-//! `outbox health`: whether the daemon here is alive, for images that hold no other program to ask with.
+//! `outbox health`: checks that the local daemon is alive, for images that have no HTTP client.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -13,10 +13,10 @@ use crate::config::Settings;
 use crate::exit::{Exit, Problem};
 use crate::output::Output;
 
-/// What the living answer at once. Docker's own patience is 30 s, that of Kubernetes 1 s.
+/// A live daemon responds at once. Docker's own timeout is 30 s, and that of Kubernetes 1 s.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// More than the first line of any answer.
+/// More than the status line of any response.
 const ANSWER_BYTES_MAX: u64 = 4_096;
 
 #[derive(Debug, Serialize)]
@@ -56,7 +56,7 @@ pub async fn run(args: &Health, settings: &Settings, output: Output) -> Result<E
     })
 }
 
-/// Where the configuration has a daemon serve `/livez`.
+/// Returns the configured address of `/livez`.
 fn configured(settings: &Settings) -> Result<SocketAddr, Problem> {
     let address = settings.relay.listen.or(settings.broker.http_listen);
     match address.filter(|address| address.0.port() != 0) {
@@ -69,7 +69,7 @@ fn configured(settings: &Settings) -> Result<SocketAddr, Problem> {
     }
 }
 
-/// Who listens at all addresses of the machine is asked at its own.
+/// Replaces a wildcard address with the loopback address.
 fn reachable(mut address: SocketAddr) -> SocketAddr {
     if address.ip().is_unspecified() {
         address.set_ip(match address {
@@ -80,7 +80,7 @@ fn reachable(mut address: SocketAddr) -> SocketAddr {
     address
 }
 
-/// The status that `/livez` answers with.
+/// Returns the HTTP status of `/livez`.
 async fn ask(address: SocketAddr) -> io::Result<String> {
     let mut stream = TcpStream::connect(address).await?;
     let request = format!("GET /livez HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n");

@@ -1,4 +1,4 @@
-//! `outbox dead letters`, `letter`, `redrive` and `forget`: records that a consumer gave up.
+//! `outbox dead letters`, `letter`, `redrive` and `forget`: a consumer's dead letters.
 //!
 //! They are in the inbox, which is in the consumer's own database: `--store` names that.
 

@@ -1,4 +1,4 @@
-//! `outbox migrate`: creates or upgrades the schema, or prints what would.
+//! `outbox migrate`: creates or upgrades the schema, or prints the script for that.
 
 use outbox_core::Finding;
 use outbox_migrations::{
@@ -20,7 +20,7 @@ pub(super) struct Migrated {
     store: String,
     /// The version it has now.
     pub schema_version: u32,
-    /// What this login could not do, and who can.
+    /// The steps that this login lacked the privileges for, with their hints.
     pub undone: Vec<Finding>,
 }
 

@@ -1,4 +1,4 @@
-//! The commands, one a file: each opens what it needs, does one thing, and prints it.
+//! The commands, one in each file. Each opens what it needs, does one thing, and prints the result.
 
 mod adopt;
 mod all_stores;

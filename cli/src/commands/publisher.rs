@@ -1,4 +1,4 @@
-//! `outbox publisher`: publishers of a running broker, or of a log that nobody has open.
+//! `outbox publisher`: publishers of a running broker, or of a log that no process has open.
 
 use std::path::Path;
 
@@ -56,7 +56,7 @@ async fn over_network(
 
 async fn in_folder(dir: &Path, command: &PublisherCommand, output: Output) -> Result<(), Problem> {
     if let PublisherCommand::List = command {
-        // Also while a broker has it open.
+        // This also works while a broker has the log open.
         let publishers = log::view(dir)?.publishers().into_iter();
         let publishers = publishers.map(|found| PublisherSummary {
             publisher: found.publisher.to_string(),
@@ -66,7 +66,7 @@ async fn in_folder(dir: &Path, command: &PublisherCommand, output: Output) -> Re
         let publishers = publishers.collect();
         return output.emit(&Listed { publishers }, human_list);
     }
-    // What is not there is not made.
+    // Fails for a missing log, which opening would create.
     log::view(dir)?;
     let log = Log::open(LogOptions::new(dir)).map_err(|error| log::unopened(&error))?;
     match command {

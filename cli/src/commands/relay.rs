@@ -26,7 +26,7 @@ use crate::output::Output;
 pub(super) use declare::refuse_new_name;
 use reload::{Reloader, Webhook};
 
-/// What was run, for `--json`: printed when it has stopped.
+/// What `--json` prints after the relay has stopped.
 #[derive(Debug, Serialize)]
 struct Stopped {
     stopped: bool,
@@ -72,7 +72,7 @@ async fn run(settings: &Settings, output: Output) -> Result<Exit, Problem> {
     Ok(Exit::Ok)
 }
 
-/// Whether a relay could listen where this says. Nothing is opened, and nothing listened to.
+/// Checks that a relay may listen at the configured addresses. Opens and binds nothing.
 pub fn check(settings: &Settings) -> Result<(), Problem> {
     many::check(settings)?;
     warn_of_impossible_schedules(settings);

@@ -61,7 +61,7 @@ impl From<ClientError> for Problem {
             ClientError::Tls { .. } => Exit::Config,
             ClientError::Login { .. } | ClientError::Refused { .. } => Exit::Refused,
             ClientError::NotFound { .. } => Exit::NotFound,
-            // `Protocol`, and whatever the client learns to say later.
+            // `Protocol`, and any variant that the client adds later.
             _ => Exit::Failed,
         };
         Self::new(exit, error.to_string())

@@ -1,4 +1,4 @@
-//! `outbox resend`: sends messages again, whatever became of them.
+//! `outbox resend`: sends messages again, whatever their state.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,8 @@ use crate::output::{Output, thousands};
 /// Most IDs that one `--ids` file may have. They are passed to the store in one statement.
 const FILE_IDS_MAX: usize = 100_000;
 
-/// Runs the command. A window of time may name far more than one thinks, so its number is shown first.
+/// Runs the command. A time range may cover far more messages than expected, so their number is
+/// shown first.
 pub async fn run(args: &args::Resend, admin: &dyn Admin, output: Output) -> Result<Exit, Problem> {
     let destination = &args.destination;
     if args.cancel {

@@ -66,7 +66,7 @@ impl Report {
     }
 }
 
-/// Messages that still wait, and for whom.
+/// The age of waiting messages, and the relay and timers that they wait for.
 #[derive(Default, Serialize)]
 struct Waiting {
     /// By destination.
@@ -157,7 +157,7 @@ fn summary(report: &Report) -> String {
 
 fn human(told: &Overview, waiting: &Waiting) -> String {
     let status = &told.status;
-    // Not how many messages there were: seqs are left out where a transaction rolled back or retention moved on.
+    // This is not the number of messages: rollbacks and retention skip seqs.
     let mut last = thousands(u64::try_from(status.last_seq).unwrap_or(0));
     if told.arrived_per_second >= 1.0 {
         let arrived = thousands(told.arrived_per_second as u64);
@@ -209,7 +209,7 @@ fn human(told: &Overview, waiting: &Waiting) -> String {
     text
 }
 
-/// How far each consumer is.
+/// Shows the lag of each consumer.
 fn consumers(all: &[ConsumerStatus], failures: &[ConsumerFailures]) -> Table {
     let mut table = table([
         "CONSUMER",
@@ -242,7 +242,7 @@ fn consumers(all: &[ConsumerStatus], failures: &[ConsumerFailures]) -> Table {
     table
 }
 
-/// What was found when ledgers were last compared on a schedule.
+/// Shows the result of the last scheduled reconciliation.
 fn reconciled((d, tally): (&DestinationStatus, &Tally)) -> Option<String> {
     let found = d.reconciled.as_ref()?;
     let (name, at) = (&d.name, found.at.to_rfc3339_opts(SecondsFormat::Secs, true));
@@ -262,7 +262,8 @@ fn reconciled((d, tally): (&DestinationStatus, &Tally)) -> Option<String> {
     })
 }
 
-/// The topics with most messages: a program that makes up names has thousands.
+/// Shows only the topics with the most messages, because a service that generates names has
+/// thousands.
 fn unrouted(all: &[UnroutedStatus]) -> String {
     let mut largest: Vec<&UnroutedStatus> = all.iter().collect();
     largest.sort_by_key(|topic| std::cmp::Reverse(topic.count));
@@ -413,7 +414,8 @@ mod tests {
             }],
             ..Status::default()
         };
-        // Half of what comes is theirs, for half of what waits in the log is.
+        // Each destination has half of the messages after its cursor, so it is assumed to get half
+        // of the new ones.
         let told = Overview::new(status, 100.0);
         let expected = BTreeMap::from([("gains".to_owned(), 50.0)]);
         assert_eq!(told.empty_in_seconds, expected);

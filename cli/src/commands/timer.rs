@@ -1,4 +1,4 @@
-//! `outbox timer`: messages that wait under a name.
+//! `outbox timer`: named messages that wait for their due time.
 
 use chrono::{DateTime, SecondsFormat, Utc};
 use outbox_core::{Admin, Headers, Message, StoredTimer, Timer, TimerSummary};

@@ -80,8 +80,8 @@ async fn alter(args: &TopicAlter, admin: &mut Admin, output: Output) -> Result<(
     done(output, &args.topic, "altered")
 }
 
-/// A key goes to another partition once there are more, and nothing keeps what is there from being applied
-/// before what waits in the old one.
+/// Rejects more partitions for a topic with a backlog. A key can move to another partition, where
+/// its new records could be applied before those in the old one.
 async fn refuse_backlog(topic: &str, partitions: i32, admin: &mut Admin) -> Result<(), Problem> {
     let backlog = admin.backlog(topic).await?;
     if backlog.is_empty() {

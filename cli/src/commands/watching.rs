@@ -16,7 +16,8 @@ use crate::exit::Problem;
 use crate::redact::redact_url;
 use crate::store::InboxAddress;
 
-/// An inbox, opened when it is first asked: one that is away must not keep the relay from starting.
+/// An inbox that is opened at its first use, so that an unavailable one does not keep the relay
+/// from starting.
 pub struct Watched {
     name: String,
     address: InboxAddress,

@@ -1,4 +1,4 @@
-//! Who may connect to `outbox broker`, and what for: `[broker.tls]`, `[[broker.user]]` and
+//! Authentication and permissions of `outbox broker`: `[broker.tls]`, `[[broker.user]]` and
 //! `[[broker.allow]]`.
 
 use std::fmt;
@@ -17,7 +17,7 @@ pub struct TlsSection {
     pub certificate: PathBuf,
     /// Its private key.
     pub key: PathBuf,
-    /// Authorities of clients' certificates.
+    /// The CA certificates that verify clients' certificates.
     pub client_ca: Option<PathBuf>,
     /// Whether the common name of such a certificate is the user.
     #[serde(default)]
@@ -32,7 +32,7 @@ pub struct UserSection {
     pub name: String,
     /// The password.
     pub password: Option<Secret>,
-    /// Or a hash of it.
+    /// A hash of the password, as an alternative.
     pub verifier: Option<Secret>,
 }
 
@@ -40,28 +40,28 @@ pub struct UserSection {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AllowSection {
-    /// Users; `*` for everybody who has logged in.
+    /// User names, or `*` for every authenticated user.
     pub users: Vec<String>,
-    /// What they may do.
+    /// The operations that they are allowed.
     pub operations: Vec<Allowed>,
-    /// With these topics.
+    /// The topics that the rule covers.
     #[serde(default)]
     pub topics: Vec<String>,
-    /// With these consumer groups.
+    /// The consumer groups that it covers.
     #[serde(default)]
     pub groups: Vec<String>,
-    /// With these transactional ids.
+    /// The transactional IDs that it covers.
     #[serde(default)]
     pub transactional_ids: Vec<String>,
-    /// As these publishers.
+    /// The publishers that it covers.
     #[serde(default)]
     pub publishers: Vec<String>,
-    /// With the broker itself.
+    /// Whether it covers the broker itself.
     #[serde(default)]
     pub cluster: bool,
 }
 
-/// An operation that checks itself while it is read.
+/// An operation that is validated during deserialization.
 #[derive(Clone, Copy)]
 pub struct Allowed(Operation);
 
@@ -82,7 +82,7 @@ impl UserSection {
     /// The password, if the user has one.
     ///
     /// # Errors
-    /// When it is not where it should be.
+    /// If its variable or file cannot be read.
     pub fn password(
         mut self,
         variable: impl Fn(&str) -> Option<String>,
@@ -96,10 +96,10 @@ impl UserSection {
         }
     }
 
-    /// Its secret, wherever it is kept.
+    /// Resolves the user's password or verifier.
     ///
     /// # Errors
-    /// When it is not there, or when the user has none or two.
+    /// If it cannot be read, or the user has neither or both.
     fn secret(&mut self, variable: impl Fn(&str) -> Option<String>) -> Result<UserSecret, String> {
         let setting = format!("the secret of broker user {:?}", self.name);
         let fetched = |secret: &mut Secret| {
@@ -121,10 +121,10 @@ impl UserSection {
     }
 }
 
-/// What the three sections say together. `variable` is where secrets may be kept.
+/// Combines the three sections. `variable` looks up secrets in the environment.
 ///
 /// # Errors
-/// When a secret is not where it should be, or a user has none or two.
+/// If a secret cannot be read, or a user does not have exactly one.
 pub fn security(
     tls: Option<TlsSection>,
     users: Vec<UserSection>,

@@ -15,11 +15,10 @@ use super::limits::{self, PARTITIONS_MAX, RETENTION_BYTES_MAX, TRANSACTION_TIMEO
 use super::limits::{REQUEST_BYTES_MIN, TIME_MAX, TIME_MIN};
 use super::value::{Address, Size, Span, SpanWithin, Text, Within};
 
-/// How long the first member of a consumer group waits for others, when nobody says otherwise:
-/// Kafka's default.
+/// How long the first member of a consumer group waits for others by default, as in Kafka.
 const GROUP_INITIAL_DELAY: Duration = Duration::from_secs(3);
 
-/// See the module.
+/// `[broker]`
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct BrokerSettings {
@@ -27,19 +26,19 @@ pub struct BrokerSettings {
     pub data_dir: PathBuf,
     /// Where clients connect.
     pub listen: Address,
-    /// What clients are told to connect to; `None`: the address above.
+    /// The address that is advertised to clients; `None`: `listen`.
     pub advertise: Option<Text<Advertised>>,
-    /// Whoever reaches an address that is reachable from outside may do everything.
+    /// Give unauthenticated clients full access, even on a non-loopback address.
     pub allow_anonymous_network: bool,
-    /// A topic that a client asks for comes into being.
+    /// Create a missing topic when a client requests it.
     pub auto_create_topics: bool,
-    /// Partitions of a topic when nobody says otherwise.
+    /// The default number of partitions of a new topic.
     pub partitions: Within<u32, 1, PARTITIONS_MAX>,
-    /// How long a topic keeps records when nobody says otherwise; `None`: for ever.
+    /// The default retention time of a new topic; `None`: unlimited.
     pub retention: Option<SpanWithin<TIME_MIN, TIME_MAX>>,
     /// How many bytes each of its partitions keeps; `None`: no bound.
     pub retention_bytes: Option<Size<u64, 1, RETENTION_BYTES_MAX>>,
-    /// Whether its records go when they expire.
+    /// Whether a new topic deletes records that have expired.
     pub expire: bool,
     /// Connections at a time.
     pub connections_max: Within<usize, 1, { limits::CONNECTIONS_MAX }>,
@@ -47,23 +46,23 @@ pub struct BrokerSettings {
     pub request_bytes_max: Size<usize, REQUEST_BYTES_MIN, { limits::REQUEST_BYTES_MAX }>,
     /// How long the first member of a group waits for others.
     pub group_initial_delay: Span,
-    /// How long a member may be silent for whom the broker shares out.
+    /// The session timeout of consumers with `group.protocol=consumer`.
     pub group_session_timeout: SpanWithin<TIME_MIN, TIME_MAX>,
     /// Address of `/livez`, `/readyz` and `/metrics`; `None`: not served.
     pub http_listen: Option<Address>,
-    /// That address may be one that is reachable from outside.
+    /// Allow a non-loopback address in `http_listen`.
     pub http_allow_remote: bool,
-    /// File in which it is written down who did what; `None`: nowhere.
+    /// The file of the audit log; `None`: no audit log.
     pub audit_log: Option<PathBuf>,
     /// Its lines are JSON.
     pub audit_json: bool,
     /// The longest timeout that a transaction may ask for.
     pub transaction_timeout_max: SpanWithin<TIME_MIN, TRANSACTION_TIMEOUT_MAX>,
-    /// When a transactional id that is idle is forgotten.
+    /// An idle transactional ID is deleted after this long.
     pub transactional_id_expiry: SpanWithin<TIME_MIN, TIME_MAX>,
-    /// When a producer that is idle is forgotten.
+    /// An idle producer's state is deleted after this long.
     pub producer_expiry: SpanWithin<TIME_MIN, TIME_MAX>,
-    /// When offsets of a group that nobody uses are forgotten.
+    /// The offsets of an unused group are deleted after this long.
     pub group_expiry: SpanWithin<TIME_MIN, TIME_MAX>,
     /// `[broker.tls]`
     #[serde(skip_serializing)]
@@ -74,7 +73,7 @@ pub struct BrokerSettings {
     /// `[[broker.allow]]`
     #[serde(skip_serializing)]
     allow: Vec<AllowSection>,
-    /// What these three say together: who may connect, and what for.
+    /// The result of those three sections: authentication and permissions.
     #[serde(skip)]
     pub security: SecurityOptions,
 }
@@ -117,10 +116,10 @@ impl Default for BrokerSettings {
 }
 
 impl BrokerSettings {
-    /// The password of a user who logs in with one: of nobody else's a secret is looked for.
+    /// Returns the password of a user that has one. Reads no other user's secret.
     ///
     /// # Errors
-    /// When it is not where it should be.
+    /// If its variable or file cannot be read.
     pub fn password_of(
         &self,
         name: &str,
@@ -131,7 +130,7 @@ impl BrokerSettings {
             .map_or(Ok(None), |user| user.password(variable))
     }
 
-    /// Reads who may connect from its sections.
+    /// Sets `security` from its three sections.
     ///
     /// # Errors
     /// As [`access::security`].

@@ -15,15 +15,15 @@ use super::{DEFAULT_BROKER, InboxTarget};
 #[derive(Clone, Debug, Deserialize)]
 #[serde(from = "Section")]
 pub struct DestinationSettings {
-    /// As the store knows it, its broker without secrets.
+    /// The destination as it is stored, without the broker's secrets.
     pub destination: Destination,
-    /// Only a broker that stores no message twice will do.
+    /// Require a broker that stores no message twice.
     pub exactly_once: bool,
-    /// At most so many messages a second.
+    /// The most messages per second.
     pub rate: Option<Rate>,
     /// How long a message that a reachable target rejects is held without using attempts.
     pub max_hold: Option<Duration>,
-    /// Somebody has said where it starts when it is new.
+    /// `start` is set, even if to its default.
     pub says_start: bool,
     /// `on_dead` is set, even if to its default.
     pub says_on_dead: bool,
@@ -33,9 +33,9 @@ pub struct DestinationSettings {
     pub inbox: Option<InboxTarget>,
     /// The broker's address in full.
     broker: Secret,
-    /// Options that stand beside the address.
+    /// The options beside the broker's URL.
     options: BTreeMap<String, OptionValue>,
-    /// Topics that have a name of their own there.
+    /// Topics that have another name at the broker.
     rename: BTreeMap<String, String>,
 }
 
@@ -43,7 +43,7 @@ impl DestinationSettings {
     /// The broker's address with its options.
     ///
     /// # Errors
-    /// When it is none; loading the settings has looked at that.
+    /// If the address is invalid. Loading the settings has already checked that.
     pub fn address(&self) -> Result<Address, AddressError> {
         let options = self.options.iter();
         let options = options.map(|(name, value)| (name.clone(), value.0.expose().to_owned()));
@@ -138,10 +138,10 @@ impl DestinationSettings {
         fresh.address().map_err(|error| error.to_string())
     }
 
-    /// Finds its broker's address and options, wherever they are kept, and looks whether they are right.
+    /// Resolves the secrets in the broker's address and options, and validates them.
     ///
     /// # Errors
-    /// When one is not there, or the broker's kind is not known or does not take it.
+    /// If a secret cannot be read, the kind of broker is unknown, or its adapter rejects an option.
     pub(super) fn fetch(
         &mut self,
         variable: impl Fn(&str) -> Option<String>,
@@ -176,7 +176,7 @@ impl DestinationSettings {
         self.check_rename()
     }
 
-    /// A new name for a topic that never comes is a mistyped one.
+    /// Rejects the renaming of a topic that the destination does not cover, which must be a typo.
     fn check_rename(&self) -> Result<(), String> {
         let patterns = &self.destination.patterns;
         let is_covered = |topic: &str| patterns.iter().any(|pattern| pattern.matches(topic));
@@ -233,7 +233,7 @@ impl Default for DestinationSettings {
     }
 }
 
-/// As it is written.
+/// A `[[destination]]` as it is written.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Section {
@@ -244,16 +244,16 @@ struct Section {
     topics: Vec<TopicPattern>,
     /// Where messages go.
     broker: Secret,
-    /// What is particular to this kind of broker.
+    /// The options of this kind of broker.
     #[serde(default)]
     options: BTreeMap<String, OptionValue>,
-    /// Topics that have a name of their own there.
+    /// Topics that have another name at the broker.
     #[serde(default)]
     rename: BTreeMap<String, String>,
     /// Whether messages of one key keep their order.
     #[serde(default)]
     order: Order,
-    /// What becomes of the rest of a key.
+    /// What happens to the later messages of a key after a dead one.
     #[serde(default)]
     on_dead: Option<OnDead>,
     /// When to try again.
@@ -265,10 +265,10 @@ struct Section {
     /// Sends nothing, keeps its cursor.
     #[serde(default)]
     paused: bool,
-    /// Only a broker that stores no message twice will do.
+    /// Require a broker that stores no message twice.
     #[serde(default)]
     exactly_once: bool,
-    /// At most so many messages a second.
+    /// The most messages per second.
     #[serde(default)]
     rate: Option<Rate>,
 }
@@ -285,7 +285,7 @@ pub(super) struct Retry {
     multiplier: Factor<1, 100>,
     /// Part of the delay that is random.
     jitter: Factor<0, 1>,
-    /// Attempts in all; 0 for no end.
+    /// The total number of attempts; 0 for no limit.
     max_attempts: u32,
     /// Age after which a failure is final.
     max_age: Option<Span>,

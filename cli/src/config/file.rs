@@ -1,4 +1,4 @@
-//! `outbox.toml` as text: what is wrong in it is told with its place.
+//! Parses `outbox.toml`, and reports each error with its line and column.
 
 use std::collections::HashSet;
 use std::fmt;
@@ -11,7 +11,7 @@ use super::Settings;
 use super::value::told;
 use crate::input::paste_hint;
 
-/// Something in the file is wrong, with its place.
+/// An error in the file, with its position.
 #[derive(Debug, PartialEq, Eq)]
 pub struct FileError {
     /// `outbox.toml:3:7`
@@ -26,17 +26,17 @@ impl fmt::Display for FileError {
     }
 }
 
-/// The text of a file with its name: turns byte ranges into places.
+/// The text of a file with its name. It converts byte offsets to lines and columns.
 #[derive(Clone, Copy, Debug)]
 pub struct Document<'a> {
-    /// Its path, for the place.
+    /// Its path, for errors.
     pub path: &'a Path,
     /// Its text.
     pub text: &'a str,
 }
 
 impl Document<'_> {
-    /// What the file says: as it is written, for what is wrong in it was found here.
+    /// Validates the file, and returns its content as it is written.
     ///
     /// # Errors
     /// With line, column and the key whose value is wrong. The line itself is not quoted: it may
@@ -100,7 +100,7 @@ impl Document<'_> {
         paste_hint(line).filter(|_| is_syntax).map(str::to_owned)
     }
 
-    /// Two destinations of one name: wrong at the second.
+    /// Returns an error at the second of two destinations with the same name.
     fn second_name(&self) -> Option<FileError> {
         let document = DeTable::parse(self.text).ok()?;
         let destinations = document
@@ -118,7 +118,7 @@ impl Document<'_> {
         })
     }
 
-    /// Where the broker of each destination is written, in their order.
+    /// Returns the position of each destination's broker in the file, in order.
     pub fn brokers(&self) -> Vec<String> {
         let Ok(document) = DeTable::parse(self.text) else {
             return Vec::new();
@@ -160,7 +160,7 @@ impl Document<'_> {
     }
 }
 
-/// A table's own place is its header, so that only what is in it can be looked at.
+/// A table's span covers only its header, so this searches its entries.
 fn key_in(table: &DeTable<'_>, offset: usize) -> Option<String> {
     table.iter().find_map(|(key, value)| {
         let key = key.get_ref();

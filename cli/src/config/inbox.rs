@@ -11,7 +11,7 @@ use super::value::{Secret, Span};
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct InboxSettings {
-    /// Where it is.
+    /// The URL of its database.
     pub url: Secret,
     /// A program, with its arguments, that prints the database password.
     #[serde(default, deserialize_with = "command", serialize_with = "program_only")]
@@ -23,12 +23,12 @@ pub struct InboxSettings {
     pub rds_iam_region: Option<String>,
     /// Its schema, on Postgres; `None`: that of the store.
     pub schema: Option<String>,
-    /// An alert tells what one of its consumers has not applied for so long.
+    /// An alert fires when one of its consumers lags by this long.
     #[serde(default = "unapplied_after")]
     pub unapplied_after: Span,
 }
 
-/// The same for consumers beside the store.
+/// Returns the default lag for that alert, which also applies to the store's own inbox.
 pub fn unapplied_after() -> Span {
     Span(Duration::from_secs(20 * 60))
 }

@@ -1,7 +1,7 @@
-//! File, variables and flags, laid over each other before anybody asks what they mean.
+//! Merges the file, variables and flags before they are interpreted.
 //!
-//! Each layer is read as [`Settings`] on its own first, so that a mistake is told with its place. What they
-//! make together is read once more; what is not written keeps its default.
+//! Each layer is first parsed as [`Settings`] on its own, so that an error names its source. The
+//! merged result is parsed again, and unset settings keep their defaults.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,29 +14,29 @@ use super::file::Document;
 use super::value::told;
 use super::{Overrides, Settings, destination_overrides};
 
-/// What was written so far, and by whom.
+/// The values that are set so far, and their sources.
 #[derive(Debug, Default)]
 pub struct Layers {
     written: BTreeMap<String, Written>,
-    /// `store.url` to the file, variable or flag that gave it.
+    /// Maps a key such as `store.url` to the file, variable or flag that set it.
     origins: BTreeMap<String, String>,
     /// The variables that the file names in `{ env = … }`.
     referenced: BTreeSet<String>,
 }
 
-/// Something written, with as much of a type as its layer gave it.
+/// A raw value, typed as far as its layer allows.
 #[derive(Clone, Debug)]
 enum Written {
-    /// By a variable or a flag: it becomes what is asked of it.
+    /// From a variable or a flag. It is parsed as its setting's type.
     Text(String),
-    /// By the file.
+    /// From the file.
     Value(toml::Value),
     /// Settings by their names.
     Section(BTreeMap<String, Written>),
 }
 
 impl Layers {
-    /// Lays a file over what is there.
+    /// Applies a file on top of the earlier layers.
     ///
     /// # Errors
     /// With line and column.
@@ -58,7 +58,7 @@ impl Layers {
         Ok(())
     }
 
-    /// Lays one setting over what is there. `key` is as in `store.url`.
+    /// Applies one setting on top of the earlier layers. `key` has the form `store.url`.
     ///
     /// # Errors
     /// With the variable or flag that it comes from.
@@ -109,10 +109,10 @@ impl Layers {
         Ok(applied.warnings)
     }
 
-    /// What all layers say together.
+    /// Returns the merged settings.
     ///
     /// # Errors
-    /// None is known: each layer was read before.
+    /// None is expected, because each layer was validated.
     pub fn settings(self) -> Result<Settings, String> {
         let read = Settings::deserialize(Written::Section(self.written));
         let mut settings = read.map_err(|error| error.message().to_owned())?;
@@ -190,7 +190,7 @@ impl<'de> Deserializer<'de> for Written {
         }
     }
 
-    /// A text is the only one of a list: more need the file.
+    /// A text becomes a list of one item. Only the file can set more.
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match self {
             Self::Text(text) => visitor.visit_seq(SeqDeserializer::new(std::iter::once(text))),

@@ -1,4 +1,4 @@
-//! Every bound of a setting, with why it is there. Lengths of time are milliseconds.
+//! Every bound of a setting, with its reason. Durations are in milliseconds.
 
 use outbox_broker::limits as broker;
 use outbox_core::limits as core;
@@ -12,7 +12,7 @@ pub const LEASE_TTL_MIN: u64 = 200;
 pub const LEASE_TTL_MAX: u64 = 600 * SECOND;
 /// Shortest wait of the idle poll: more often, an idle relay costs a noticeable part of a core.
 pub const POLL_IDLE_MIN: u64 = 50;
-/// Longest wait of the idle poll: a message waits at most this long for its relay to look.
+/// Longest wait of the idle poll: a message waits at most this long for the next poll.
 pub const POLL_IDLE_MAX: u64 = 3_600 * SECOND;
 /// Shortest time between two visits of an idle store: each visit opens a connection.
 pub const VISIT_INTERVAL_MIN: u64 = 100;
@@ -31,13 +31,13 @@ pub const PAGE_ROWS_MAX: u64 = 65_536;
 pub const PAGE_BYTES_MIN: u64 = core::PAYLOAD_BYTES_MAX as u64;
 /// Most bytes of a page (256 MiB).
 pub const PAGE_BYTES_MAX: u64 = 256 << 20;
-/// Most undecided messages of one client: each is a row with its payload, and all are counted now and then.
+/// Most undecided messages of one client: each is a row with its payload, and all are counted now
+/// and then.
 pub const UNDECIDED_MAX: u64 = 1_000_000;
 /// Longest schema name: index names are made from it, and PostgreSQL cuts names at 63 bytes.
 pub const SCHEMA_BYTES_MAX: usize = 40;
 
-/// Shortest length of time after which something is forgotten, given up or removed: below it, what
-/// is in use would go.
+/// Shortest expiry, timeout or retention: a shorter one would remove state that is in use.
 pub const TIME_MIN: u64 = SECOND;
 /// Longest of them (ten years): it only keeps a mistyped number from meaning "never".
 pub const TIME_MAX: u64 = 3_650 * DAY;
@@ -49,7 +49,7 @@ pub const PARTITIONS_MAX: u64 = outbox_log_broker::limits::PARTITIONS_MAX as u64
 pub const RETENTION_BYTES_MAX: u64 = i64::MAX as u64;
 /// Most connections of a broker.
 pub const CONNECTIONS_MAX: u64 = broker::CONNECTIONS_LIMIT as u64;
-/// The smallest "largest request": a client's ordinary ones must fit.
+/// Smallest `request_bytes_max`: a client's ordinary requests must fit.
 pub const REQUEST_BYTES_MIN: u64 = broker::REQUEST_BYTES_MIN as u64;
-/// The largest "largest request".
+/// Largest `request_bytes_max`.
 pub const REQUEST_BYTES_MAX: u64 = broker::REQUEST_BYTES_LIMIT as u64;

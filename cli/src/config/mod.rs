@@ -1,8 +1,9 @@
 //! Settings: flags over `OUTBOX_*` variables over `outbox.toml` over defaults.
 //!
-//! A setting is a field of [`Settings`] and its default: file, variables, flags, `outbox config check`
-//! and the warning about unknown variables all go by that. `docs/reference/configuration.md` has a row for each,
-//! and a flag, where there is one, is in [`crate::args`].
+//! A setting is a field of [`Settings`] with its default. The file, variables, flags,
+//! `outbox config check` and the warning about unknown variables all follow from that field.
+//! `docs/reference/configuration.md` has a row for each. [`crate::invocation`] maps flags to
+//! settings.
 
 mod access;
 mod broker;
@@ -47,7 +48,7 @@ pub use sections::{Alerts, MaintenanceSettings, RelaySettings, StoreSettings};
 pub use ui::UiSettings;
 pub use value::Secret;
 
-/// Read when it is there and no other file was named.
+/// Read if it exists and no other file was named.
 pub const DEFAULT_FILE: &str = "outbox.toml";
 /// Names the file to read.
 pub const FILE_VARIABLE: &str = "OUTBOX_CONFIG";
@@ -124,7 +125,7 @@ pub struct Settings {
     warnings: Vec<String>,
 }
 
-/// What stands above the file: the process's variables and the command's flags.
+/// What overrides the file: the process's variables and the command's flags.
 #[derive(Clone, Debug, Default)]
 pub struct Overrides {
     /// `--config`
@@ -133,7 +134,7 @@ pub struct Overrides {
     pub variables: BTreeMap<String, String>,
     /// Flag, setting and value, for each flag that was given.
     pub flags: Vec<(&'static str, &'static str, String)>,
-    /// Sections whose secrets the command does without: they need not be where the file says.
+    /// Sections whose secrets the command does not need, so they may be missing.
     pub unused: &'static [&'static str],
     /// Those of `unused` that it uses if their secrets are there.
     pub optional: &'static [&'static str],
@@ -253,8 +254,8 @@ impl Settings {
         settings.select_listed()
     }
 
-    /// Fetches secrets from where they are kept: only those that are in force, of sections that are used. `places`:
-    /// where the brokers of the destinations are written.
+    /// Resolves the secrets of the effective settings, in the sections that are used. `places` are
+    /// the positions of the destinations' brokers in the file.
     fn fetch(
         &mut self,
         variable: impl Fn(&str) -> Option<String>,
@@ -310,8 +311,8 @@ impl Settings {
         .map_err(|e| format!("{file}: {e}"))
     }
 
-    /// Every setting that is not a table of its own with its value, without secrets: `store.url` and so
-    /// on.
+    /// Returns the effective value of each setting, such as `store.url`, without secrets. Leaves
+    /// out settings that are tables.
     pub fn in_force(&self) -> BTreeMap<String, Value> {
         let Ok(Value::Object(sections)) = serde_json::to_value(self) else {
             return BTreeMap::new();
@@ -331,7 +332,8 @@ pub fn variable(key: &str) -> String {
     format!("OUTBOX_{}", key.replace('.', "_").to_ascii_uppercase())
 }
 
-/// The file's text, its path, or nothing when none was named and the default one is not there.
+/// Returns the file's path and text, or `None` if none was named and the default one does not
+/// exist.
 fn find_file(overrides: &Overrides) -> Result<Option<(PathBuf, String)>, String> {
     let path = overrides.path();
     let is_optional = overrides.named_file().is_none();
@@ -374,7 +376,7 @@ mod tests {
         }
     }
 
-    /// A flag names its setting by a text: one that is none would be found out by whoever uses it.
+    /// A flag names its setting by a string, so the compiler cannot find a typo there.
     #[test]
     fn every_flag_that_overrides_a_setting_names_one_that_there_is() {
         let known = Settings::default().in_force();

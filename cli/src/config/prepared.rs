@@ -10,26 +10,26 @@ use super::destination::{Retry, topics};
 use super::limits::UNDECIDED_MAX;
 use super::value::{Address, Name, Secret, Within};
 
-/// Most undecided messages of one client, when nobody says otherwise.
+/// The default of `undecided_max`.
 const UNDECIDED: u64 = 10_000;
 
-/// See the module.
+/// `[prepared]`
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct PreparedSettings {
-    /// Where clients connect; `None`: nobody prepares messages.
+    /// The listen address for clients; `None` disables prepared messages.
     pub listen: Option<Address>,
-    /// That address may be one that is reachable from outside.
+    /// Allow a non-loopback address in `listen`.
     pub allow_remote: bool,
     /// Most undecided messages of one client.
     pub undecided_max: Within<u64, 1, UNDECIDED_MAX>,
-    /// Waits between two questions about a message.
+    /// The backoff between two checks of an undecided message.
     #[serde(skip_serializing)]
     retry: Retry,
     /// `[[prepared.client]]`
     #[serde(skip_serializing)]
     pub client: Vec<ClientSection>,
-    /// What these sections say, with their secrets.
+    /// The clients of those sections, with their resolved secrets.
     #[serde(skip)]
     pub clients: Vec<PreparedClient>,
 }
@@ -40,13 +40,13 @@ pub struct PreparedSettings {
 pub struct ClientSection {
     /// Its name.
     pub name: Name,
-    /// What it shows to be known.
+    /// The token that it authenticates with.
     #[serde(skip_serializing)]
     token: Secret,
-    /// Of which topics it may prepare messages.
+    /// The topics for which it may prepare messages.
     #[serde(deserialize_with = "topics")]
     topics: Vec<TopicPattern>,
-    /// Where it is asked, with `{id}` for the message.
+    /// The URL that returns a message's state, with `{id}` for its ID.
     check_url: Secret,
 }
 
@@ -64,7 +64,7 @@ impl Default for PreparedSettings {
 }
 
 impl PreparedSettings {
-    /// When a client is asked again.
+    /// Returns the retry policy for requests to check URLs.
     pub fn retry(&self) -> RetryPolicy {
         self.retry.policy()
     }
@@ -80,7 +80,7 @@ impl PreparedSettings {
         clients.map(|c| (&*c.name.0, &*c.topics)).collect()
     }
 
-    /// Finds tokens and check URLs, wherever they are kept, and looks whether they will do.
+    /// Resolves and validates the tokens and check URLs.
     ///
     /// # Errors
     /// Names the client and what is wrong with it, never a secret.

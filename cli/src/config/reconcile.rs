@@ -1,4 +1,4 @@
-//! `[[reconcile]]`: which ledgers are compared when.
+//! `[[reconcile]]`: scheduled reconciliations.
 
 use std::time::Duration;
 
@@ -12,29 +12,29 @@ use super::value::{Name, Secret, Span, Text};
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct ReconcileSettings {
-    /// When, by the clocks of `time_zone`.
+    /// The schedule, in `time_zone`.
     pub cron: Text<Schedule>,
     /// `None`: UTC.
     pub time_zone: Option<Text<Zone>>,
-    /// Whose messages; `None`: of every destination.
+    /// The destination to compare; `None`: every destination.
     pub destination: Option<Name>,
-    /// Of these topics only.
+    /// Compare only these topics.
     pub topic: Option<Text<TopicPattern>>,
-    /// How far back.
+    /// How far back the comparison reaches.
     #[serde(default = "day")]
     pub since: Span,
-    /// With what its broker holds; so it is when no inbox is named.
+    /// Compare with the broker. That is the default if no inbox is named.
     #[serde(default)]
     pub broker: bool,
-    /// With what consumers have applied.
+    /// Compare with what the consumers in these inboxes have applied.
     #[serde(default)]
     pub inbox: Vec<Secret>,
     /// The schema of those inboxes, on Postgres; `None`: that of the store.
     pub inbox_schema: Option<String>,
-    /// With these consumers only.
+    /// Compare only these consumers.
     #[serde(default)]
     pub consumer: Vec<String>,
-    /// So long a message may take to be applied.
+    /// How long a message may take to be applied.
     #[serde(default = "late")]
     pub late: Span,
     /// Nothing was ever removed from these ledgers.
@@ -57,7 +57,7 @@ fn late() -> Span {
 }
 
 impl ReconcileSettings {
-    /// When, wherever its clocks are.
+    /// Returns the schedule in its time zone.
     pub fn schedule(&self) -> Schedule {
         let schedule = self.cron.0.clone();
         match &self.time_zone {
@@ -66,7 +66,7 @@ impl ReconcileSettings {
         }
     }
 
-    /// Finds the addresses of its inboxes, wherever they are kept, and its destination among those that there are.
+    /// Resolves the URLs of its inboxes, and checks that its destination is configured.
     pub(super) fn fetch(
         &mut self,
         destinations: &[String],

@@ -1,4 +1,5 @@
-//! `[store]`, `[relay]`, `[maintenance]` and `[alerts]`: each setting with its bounds and its default.
+//! `[store]`, `[relay]`, `[maintenance]` and `[alerts]`: each setting with its bounds and its
+//! default.
 
 use std::time::Duration;
 
@@ -14,8 +15,8 @@ use super::limits::{VISIT_INTERVAL_MAX, VISIT_INTERVAL_MIN};
 use super::stores::StoreName;
 use super::value::{self, Address, Name, Secret, Size, Span, SpanWithin, Text, Within};
 
-/// The default of `relay.poll_idle`. Twenty polls a second cost the relay and PostgreSQL about 1 % of
-/// a core.
+/// The default of `relay.poll_idle`. Twenty polls a second cost the relay and PostgreSQL about 1 %
+/// of a core.
 const POLL_DORMANT: Duration = Duration::from_millis(250);
 
 /// `[store]`: where the store is.
@@ -78,17 +79,17 @@ pub struct RelaySettings {
     pub name: Option<Name>,
     /// Address of `/livez`, `/readyz` and `/metrics`; `None`: not served.
     pub listen: Option<Address>,
-    /// That address may be one that is reachable from outside.
+    /// Allow a non-loopback address in `listen`.
     pub allow_remote: bool,
-    /// A relay that did not beat for so long is dead.
+    /// A relay counts as dead after this long without a heartbeat.
     pub lease_ttl: SpanWithin<LEASE_TTL_MIN, LEASE_TTL_MAX>,
-    /// Longest wait between two looks at a store in which nothing happens.
+    /// Longest wait between two polls of an idle store.
     pub poll_idle: SpanWithin<POLL_IDLE_MIN, POLL_IDLE_MAX>,
     /// With several stores: the time between two visits of an idle one.
     pub visit_interval: SpanWithin<VISIT_INTERVAL_MIN, VISIT_INTERVAL_MAX>,
-    /// A page ends at so many rows …
+    /// The most rows of a page.
     pub page_rows: Within<usize, 1, PAGE_ROWS_MAX>,
-    /// … or so many bytes of payload.
+    /// The most payload bytes of a page.
     pub page_bytes: Size<usize, PAGE_BYTES_MIN, PAGE_BYTES_MAX>,
 }
 
@@ -109,8 +110,8 @@ impl Default for RelaySettings {
 }
 
 impl RelaySettings {
-    /// Returns the longest wait between polls in the first 30 s after a message. A `poll_idle` above
-    /// the default is meant to spare the database, so it applies from the start.
+    /// Returns the longest wait between polls in the first 30 s after a message. A `poll_idle`
+    /// above the default is meant to spare the database, so it applies from the start.
     pub fn poll_after_message(&self) -> Duration {
         match self.poll_idle.0 <= POLL_DORMANT {
             true => self.poll_idle.0.min(RelayOptions::default().poll_idle),
@@ -141,11 +142,11 @@ impl Default for MaintenanceSettings {
     }
 }
 
-/// `[alerts]`: who is told.
+/// `[alerts]`: where alerts are sent.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Alerts {
-    /// The log.
+    /// Write alerts to the log output.
     pub log: bool,
     /// A URL that takes JSON.
     #[serde(serialize_with = "value::whether_set")]

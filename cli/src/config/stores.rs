@@ -99,7 +99,7 @@ impl<'de> Visitor<'de> for EntryVisitor {
 }
 
 impl Entry {
-    /// Lays its own settings over those that it inherits. Its URL must have been fetched.
+    /// Applies its own settings on top of those that it inherits. Its URL must have been fetched.
     fn over(self, defaults: &StoreSettings) -> Result<StoreSettings, String> {
         let (own, mut store) = (self.own, defaults.inherited_by(self.url)?);
         if own.connections_max.is_some() {

@@ -1,5 +1,5 @@
-//! Values of the configuration that are more than a string: each checks itself while it is read,
-//! so that a mistake is reported with its line and column.
+//! The typed values of the configuration. Each is validated during deserialization, so that an
+//! error has its line and column.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -14,8 +14,8 @@ use serde::{Serialize, Serializer};
 
 pub use super::spelling::{Address, Size, StartAt};
 
-/// What is wrong with the value of `name`. A bound's text begins with "is" or "has", and wants the name
-/// before it; other texts say themselves what they speak of.
+/// Returns the error for the value of `name`. A range error begins with "is" or "has", and needs
+/// the name before it. Other errors name their own subject.
 pub fn told(name: &str, problem: &str) -> String {
     match problem.starts_with("is ") || problem.starts_with("has ") {
         true => format!("{name} {problem}"),
@@ -23,8 +23,8 @@ pub fn told(name: &str, problem: &str) -> String {
     }
 }
 
-/// A text that may be a secret: as it is, or where it is kept. `Debug` never shows it, and in JSON
-/// passwords are masked.
+/// A text that may be a secret, or a reference to one. `Debug` never shows it, and JSON masks
+/// passwords.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(Kept);
 
@@ -56,7 +56,7 @@ impl Secret {
         Self(Kept::File(path))
     }
 
-    /// Puts the text in the place of the reference to it.
+    /// Replaces a reference with the text that it refers to.
     ///
     /// # Errors
     /// Names the setting and the variable or file; never the value.
@@ -95,8 +95,8 @@ impl Secret {
         Ok(())
     }
 
-    /// The text itself, for the one who connects; empty until it was fetched, which loading the
-    /// settings does.
+    /// Returns the unmasked text, for connecting. A reference is empty until it is fetched, which
+    /// loading the settings does.
     pub fn expose(&self) -> &str {
         match &self.0 {
             Kept::Here(text) | Kept::Read(text, _) => text,
@@ -145,7 +145,7 @@ impl Serialize for Secret {
     }
 }
 
-/// Says only whether there is one: the address of a web hook is a secret as a whole.
+/// Serializes only whether it is set, because a webhook's whole URL is a secret.
 pub fn whether_set<S: Serializer>(
     secret: &Option<Secret>,
     serializer: S,
@@ -172,7 +172,7 @@ impl<'de> Visitor<'de> for SecretVisitor {
         Ok(Secret::new(text))
     }
 
-    // A password without quotes: serde's own errors would say it.
+    // This may be an unquoted password, which serde's own error would show.
     fn visit_i64<E: de::Error>(self, _: i64) -> Result<Secret, E> {
         Err(E::invalid_type(de::Unexpected::Other("a number"), &self))
     }
@@ -209,7 +209,8 @@ impl<'de> Visitor<'de> for SecretVisitor {
     }
 }
 
-/// An option of a broker, which says itself what it must be: text, a number, `true`, or where a secret is kept.
+/// An option of a broker: text, a number, a boolean, or a reference to a secret. The adapter
+/// validates it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OptionValue(pub Secret);
 
@@ -259,7 +260,7 @@ impl FromStr for Span {
     }
 }
 
-/// In the largest unit that tells it whole, as it is written in the file.
+/// Uses the largest unit that gives a whole number, in the file's syntax.
 impl fmt::Display for Span {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let millis = self.0.as_millis();
@@ -383,7 +384,7 @@ impl<'de> Deserialize<'de> for Name {
     }
 }
 
-/// Something that another crate reads from text and writes as text.
+/// A type of another crate that is parsed from text and displayed as text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Text<T>(pub T);
 
@@ -399,7 +400,7 @@ impl<T: fmt::Display> Serialize for Text<T> {
     }
 }
 
-/// Reads a string and parses it; the parser's text becomes the error, at the string's place.
+/// Reads a string and parses it. The parser's error is reported at the string's position.
 pub fn from_text<'de, D, T>(deserializer: D, expected: &'static str) -> Result<T, D::Error>
 where
     D: Deserializer<'de>,

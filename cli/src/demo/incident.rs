@@ -1,5 +1,6 @@
-//! `outbox demo --incident`: a consumer's database is set back by a restored backup. Nothing fails, and half of the bills are
-//! gone. The commands that an operator has find exactly what is missing, and have it sent again.
+//! `outbox demo --incident`: a consumer's database is restored from a backup. Nothing fails, but
+//! half of the bills are gone. The operator's commands find exactly the missing messages, and
+//! resend them.
 
 use std::path::Path;
 use std::process::Command;
@@ -21,15 +22,16 @@ use super::shop_sqlite::SqliteShop;
 use crate::exit::{Exit, Problem};
 use crate::output::{Output, thousands};
 
-/// Without any progress for so long it gives up.
+/// The demo fails after this long without progress.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// How often progress is looked at.
+/// How often progress is checked.
 const LOOK: Duration = Duration::from_millis(50);
 /// Time for relay and consumer to finish what is in flight.
 const GRACE: Duration = Duration::from_secs(10);
-/// The consumer's file, where it lies in the demo's folder.
+/// The consumer's database file in the demo's directory.
 const BILLING: &str = "billing.db";
-/// What was sent a second ago and is not applied is missing. In production it is minutes.
+/// A message counts as missing if it is not applied a second after it was sent. Production allows
+/// minutes.
 const RECONCILE: [&str; 7] = [
     "reconcile",
     "--since",
@@ -40,10 +42,10 @@ const RECONCILE: [&str; 7] = [
     "sqlite:billing.db",
 ];
 
-/// Where the log is, seen from the demo's folder.
+/// The log's URL, relative to the demo's directory.
 const LOG: &str = "log:./log";
 
-/// What became of it, and the JSON document of `outbox demo --incident --json`.
+/// The result, and the JSON document of `outbox demo --incident --json`.
 #[derive(Debug, Serialize)]
 struct Told {
     /// Orders that were committed.
@@ -69,11 +71,11 @@ struct Incident<'a> {
     output: Output,
 }
 
-/// A shop that is open, with the relay and the consumer behind it.
+/// A running shop, with its relay and consumer.
 struct Open {
     shop: Arc<dyn Shop>,
     process: Process,
-    /// Held, so that a restart of the process finds it as it was.
+    /// Keeps the log open across a restart of the process.
     _log: Option<Arc<Log>>,
 }
 
@@ -154,7 +156,7 @@ impl Incident<'_> {
 
     async fn prepare(&self, shop: &dyn Shop, plan: &Plan) -> Result<(), Problem> {
         shop.prepare(&plan.orders).await?;
-        // For the commands, and for a relay that somebody starts there.
+        // For the commands, and for a relay that the user starts in that directory.
         let configuration = format!(
             "[store]\nurl = \"sqlite:shop.db\"\n\n[[destination]]\nname = {DESTINATION:?}\ntopics = [{:?}]\n\
              broker = {LOG:?}\n",
@@ -193,7 +195,8 @@ impl Incident<'_> {
         self.runtime.block_on(open.shop.clean_up())
     }
 
-    /// Places `orders`, and waits until all that there are have been billed. Answers how many orders and bills there are.
+    /// Places `orders`, and waits until every order is billed. Returns the numbers of orders and
+    /// bills.
     fn serve(&self, open: &Open, orders: &[PlannedOrder]) -> Result<(u64, u64), Problem> {
         self.runtime.block_on(async {
             for order in orders {
@@ -244,7 +247,7 @@ impl Incident<'_> {
         self.shop()
     }
 
-    /// Asks until it is no longer possible that the missing ones are on their way.
+    /// Repeats the reconciliation until the missing messages can no longer be in flight.
     fn missing(&self, expected: u64) -> Result<u64, Problem> {
         let began = Instant::now();
         loop {
@@ -258,7 +261,7 @@ impl Incident<'_> {
         }
     }
 
-    /// Shows a command, and what it says.
+    /// Runs a command, and shows it with its output.
     fn run(&self, more: &[&str]) -> Result<(), Problem> {
         let mut command = self.command(more);
         let ran = command.output().map_err(unrunnable)?;
@@ -268,7 +271,7 @@ impl Incident<'_> {
         Ok(())
     }
 
-    /// This very program, beside the demo's files.
+    /// Returns a command that runs this binary in the demo's directory.
     fn command(&self, more: &[&str]) -> Command {
         let program = std::env::current_exe().unwrap_or_else(|_| "outbox".into());
         let mut command = Command::new(program);
@@ -280,10 +283,10 @@ impl Incident<'_> {
         command
     }
 
-    /// With `--json` there is one document, in the end.
+    /// Prints `text`, except with `--json`, which prints one document at the end.
     fn say(&self, text: String) {
         if !self.output.json {
-            // It is a story for whoever watches: without them there is nobody to tell that it failed.
+            // The text is only narration, so a failure to print it is ignored.
             let _ = self.output.emit(&(), |()| text);
         }
     }

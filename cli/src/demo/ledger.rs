@@ -1,5 +1,5 @@
-//! Holds the three ledgers against each other: what was committed, what the log holds, what was
-//! applied. All three were read from the stores.
+//! Compares the three ledgers: what was committed, what the log holds, and what was applied. All
+//! three were read from the stores.
 
 use std::collections::{HashMap, HashSet};
 
@@ -10,11 +10,11 @@ use serde::Serialize;
 pub struct Entry {
     /// Id of the message about it.
     pub message_id: String,
-    /// Who ordered.
+    /// The customer's ID.
     pub customer: i64,
-    /// The customer's how-manieth order it is: grows by one with each commit.
+    /// The order's number among those of its customer. It grows by one with each commit.
     pub number: i64,
-    /// For how much.
+    /// The amount.
     pub cents: i64,
 }
 
@@ -46,9 +46,9 @@ pub struct Verdict {
     pub duplicates_absorbed: u64,
     /// Committed, and not in the log or not applied.
     pub lost: u64,
-    /// In the log, or applied, behind a later order of the same customer.
+    /// In the log, or applied, after a later order of the same customer.
     pub out_of_order: u64,
-    /// Applied once more than once.
+    /// Applied more than once.
     pub applied_twice: u64,
     /// How long the demo took.
     pub seconds: f64,
@@ -58,7 +58,7 @@ pub struct Verdict {
 }
 
 impl Verdict {
-    /// Whether every promise held.
+    /// Returns whether every guarantee held.
     pub fn is_clean(&self) -> bool {
         self.lost + self.out_of_order + self.applied_twice + self.never_committed == 0
     }
@@ -107,7 +107,7 @@ fn first_of_each(entries: &[Entry]) -> (Vec<&Entry>, u64) {
     (firsts, repeats)
 }
 
-/// Entries behind a later one of their customer.
+/// Counts the entries that follow a later one of their customer.
 fn out_of_order(entries: &[&Entry]) -> u64 {
     let mut highest: HashMap<i64, i64> = HashMap::new();
     let mut count = 0;

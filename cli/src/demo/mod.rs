@@ -1,14 +1,14 @@
 //! `outbox demo`: a real little system in one process, with no services installed.
 //!
-//! An order service commits and rolls back transactions; a relay delivers to the bundled log; a
-//! consumer bills each order once. Relay and consumer are killed at the worst instants on the
-//! way. In the end three ledgers, all read back from the stores, are held against each other.
+//! An order service commits and rolls back transactions, a relay delivers to the bundled log, and a
+//! consumer bills each order once. The relay and the consumer are killed at the worst moments. At
+//! the end, three ledgers are read back from the stores and compared.
 //!
-//! - [`plan`]: everything that is left to chance.
+//! - [`plan`]: every random choice.
 //! - [`shop`], `shop_sqlite`, `shop_postgres`, `shop_mysql`, [`sql`]: the business side.
-//! - [`process`], [`sabotage`]: what runs, and what kills it. [`place`]: where the log is.
+//! - [`process`], [`sabotage`]: what runs, and what kills it. [`log`]: the broker log.
 //! - [`ledger`], [`report`]: the verdict.
-//! - [`incident`]: another story, of a consumer that was set back.
+//! - [`incident`]: another scenario, in which a consumer's database is restored from a backup.
 //! - [`live`]: a shop that keeps running, for the dashboard.
 
 mod incident;
@@ -43,7 +43,7 @@ use plan::Plan;
 use shop::{Names, Shop};
 use story::Story;
 
-/// Runs the demo: [`Exit::Failed`] when a promise was broken.
+/// Runs the demo: [`Exit::Failed`] if a guarantee was broken.
 pub fn run(args: &args::Demo, settings: &Settings, output: Output) -> Result<Exit, Problem> {
     let started = Instant::now();
     let seed = args.seed.unwrap_or_else(rand::random);
@@ -108,7 +108,8 @@ pub fn run(args: &args::Demo, settings: &Settings, output: Output) -> Result<Exi
     Ok(if clean { Exit::Ok } else { Exit::Failed })
 }
 
-/// Only a database that the command line names is used: what `outbox.toml` names is not for playing.
+/// Uses a database server only if the command line names it. The store in `outbox.toml` may be in
+/// production.
 async fn open_shop(
     settings: &Settings,
     folder: &std::path::Path,

@@ -1,4 +1,4 @@
-//! Where the demo's log is: in this process, or behind the address of a running broker.
+//! The demo's broker log: in this process, or at a running broker.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::exit::Problem;
 #[derive(Debug)]
 pub struct LogPlace {
     address: Address,
-    /// Of a broker.
+    /// Set if a running broker serves it.
     served: Option<ClientOptions>,
 }
 
@@ -46,7 +46,7 @@ impl LogPlace {
         self.served.is_some()
     }
 
-    /// For people.
+    /// Returns its name for the output.
     pub fn name(&self) -> String {
         match self.is_shared() {
             true => self.address.to_string(),
@@ -54,7 +54,7 @@ impl LogPlace {
         }
     }
 
-    /// Fails when there is a broker that does not answer.
+    /// Fails if its broker does not respond.
     pub async fn check(&self) -> Result<(), Problem> {
         if let Some(options) = &self.served {
             Admin::connect(options).await?;
@@ -74,7 +74,7 @@ impl LogPlace {
         endpoint.source(group).await.map_err(problem)
     }
 
-    /// Opens a log of this process, for as long as what is answered is held.
+    /// Opens an in-process log. It stays open until the result is dropped.
     pub async fn open(&self) -> Result<Option<Arc<Log>>, Problem> {
         if self.is_shared() {
             return Ok(None);
@@ -82,8 +82,8 @@ impl LogPlace {
         open_log(&self.address).await.map(Some).map_err(problem)
     }
 
-    /// Removes what the demo left at a broker. Groups whose members have not been given up yet stay
-    /// until those are.
+    /// Removes what the demo left at a broker. A group stays until the sessions of its members have
+    /// expired.
     pub async fn clean_up(&self, names: &Names) -> Result<(), Problem> {
         let Some(options) = &self.served else {
             return Ok(());

@@ -8,11 +8,11 @@ use uuid::Uuid;
 const CUSTOMERS: i64 = 40;
 /// Kills of the process that relays and consumes.
 pub const KILLS: usize = 6;
-/// Out of 100 transactions, so many are rolled back by the program …
+/// The percentage of transactions that the service rolls back.
 const DECLINED: u32 = 8;
-/// … and so many lose their connection in the middle.
+/// The percentage that lose their connection before they end.
 const ABANDONED: u32 = 4;
-/// Out of 100, so many commit, but roll back to a savepoint after a second message.
+/// The percentage that commit, but roll back to a savepoint after a second message.
 const SAVEPOINT: u32 = 4;
 
 /// How an order's transaction ends.
@@ -20,11 +20,11 @@ const SAVEPOINT: u32 = 4;
 pub enum Fate {
     /// It commits.
     Commit,
-    /// It commits, and a second message that it enqueued behind a savepoint is rolled back.
+    /// It commits, and a second message that it enqueued after a savepoint is rolled back.
     CommitWithoutCoupon,
     /// It is rolled back.
     Declined,
-    /// It is dropped without a word.
+    /// It is dropped without a commit or a rollback.
     Abandoned,
 }
 
@@ -33,9 +33,9 @@ pub enum Fate {
 pub struct PlannedOrder {
     /// Its number among all that are tried.
     pub id: i64,
-    /// Who orders: the message's key.
+    /// The customer's ID, which is the message's key.
     pub customer: i64,
-    /// For how much.
+    /// The amount.
     pub cents: i64,
     /// The id of the message about it.
     pub message_id: Uuid,
@@ -48,12 +48,12 @@ pub struct PlannedOrder {
 pub struct Kill {
     /// While it publishes the batch that brings the total to this many messages.
     pub after_messages: u64,
-    /// Once the log has acknowledged the batch, before the relay hears of it; else before the log
-    /// sees the batch.
+    /// If true, after the log has stored the batch but before the relay learns that. Otherwise
+    /// before the log gets the batch.
     pub acknowledged: bool,
 }
 
-/// Everything that is left to chance.
+/// Every random choice of a run.
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// The orders, in the order in which they are tried.

@@ -1,8 +1,8 @@
 //! The process that relays and consumes: a runtime of its own, which can be killed.
 //!
-//! A kill drops every task where it stands: no lease is handed over, no transaction ended, no
-//! offset committed, and connections just break. The next process has to find out everything from
-//! the store and the log, as after `kill -9`.
+//! A kill drops every task at once: no lease is handed over, no transaction is ended, no offset is
+//! committed, and connections break. The next process must recover from the store and the log, as
+//! after `kill -9`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::exit::{Exit, Problem};
 
 /// The one destination.
 pub const DESTINATION: &str = "log";
-/// A killed relay's lease runs out so fast. In production it is seconds.
+/// A killed relay's lease expires after this long. Production uses seconds.
 const LEASE_TTL: Duration = Duration::from_millis(500);
 /// Threads of one process.
 const THREADS: usize = 2;
@@ -31,7 +31,7 @@ pub struct Process {
     runtime: Runtime,
     shutdown: CancellationToken,
     tasks: [JoinHandle<()>; 2],
-    /// Belongs to this process alone: what its tasks say while it is killed is nobody's problem.
+    /// Each process has its own channel, so the errors of its tasks during a kill are dropped.
     problems: UnboundedReceiver<Problem>,
 }
 
@@ -71,7 +71,7 @@ impl Process {
         })
     }
 
-    /// What went wrong; waits until something does. Cancel-safe.
+    /// Waits for the next error. Cancel-safe.
     pub async fn problem(&mut self) -> Problem {
         match self.problems.recv().await {
             Some(problem) => problem,
@@ -97,7 +97,7 @@ impl Process {
     }
 }
 
-/// Sends what went wrong. Nobody listens any more once the demo is over.
+/// Sends an error to the channel, which has no receiver once the demo is over.
 async fn reported(
     part: impl Future<Output = Result<(), Problem>>,
     problems: UnboundedSender<Problem>,

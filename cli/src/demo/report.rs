@@ -1,11 +1,11 @@
-//! The ledger as a person reads it.
+//! The ledger as text.
 
 use std::fmt::Write;
 
 use super::ledger::Verdict;
 use crate::output::thousands;
 
-/// What a person wants to know besides the verdict.
+/// What the text shows besides the verdict.
 #[derive(Clone, Debug)]
 pub struct Facts {
     /// Repeats the run.

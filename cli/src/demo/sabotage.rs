@@ -1,4 +1,4 @@
-//! A broker that dies at the worst instants: between the log and the relay.
+//! A broker wrapper that kills the process at the worst moments: between the log and the relay.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,8 +10,8 @@ use tokio::sync::Notify;
 
 use super::plan::Kill;
 
-/// Kills that are still to come, and the bell that calls for one. It outlives the process that
-/// is killed.
+/// The remaining kills, and the notification that requests one. It outlives the process that is
+/// killed.
 #[derive(Debug)]
 pub struct Sabotage {
     kills: Mutex<VecDeque<Kill>>,
@@ -29,13 +29,13 @@ impl Sabotage {
         })
     }
 
-    /// Returns when the process must be killed now. Cancel-safe: a call that nobody heard is
-    /// kept.
+    /// Resolves when the process must be killed. Cancel-safe: a request is kept until it is
+    /// received.
     pub async fn called(&self) {
         self.bell.notified().await;
     }
 
-    /// `broker`, with the kills in its way.
+    /// Wraps `broker`, so that its calls trigger the kills.
     pub fn around(self: &Arc<Self>, broker: Arc<dyn Broker>) -> Arc<dyn Broker> {
         Arc::new(Saboteur {
             sabotage: Arc::clone(self),
@@ -51,7 +51,7 @@ impl Sabotage {
         kills.pop_front_if(|kill| kill.after_messages <= total)
     }
 
-    /// Rings, and never comes back: what is in the middle of it dies with its runtime.
+    /// Requests the kill and never returns. The caller is dropped with its runtime.
     async fn die(&self) -> ! {
         self.bell.notify_one();
         std::future::pending().await

@@ -13,19 +13,19 @@ use super::plan::PlannedOrder;
 use crate::exit::{Exit, Problem};
 use crate::store::OpenStore;
 
-/// What things are called in the log.
+/// The names of the demo's topic and groups.
 #[derive(Clone, Debug)]
 pub struct Names {
     /// Topic of all messages.
     pub topic: String,
     /// The consumer, and so its group.
     pub consumer: String,
-    /// Group of whoever looks how far it is.
+    /// The group of the reader that checks the progress.
     pub onlooker: String,
 }
 
 impl Names {
-    /// Of a log of the demo's own, or of one that others use too: then names that they do not have.
+    /// Returns the names. If the log is `shared`, they differ from those of its other users.
     pub fn new(shared: bool) -> Self {
         let prefix = match shared {
             true => format!("outbox-demo-{:08x}-", rand::random::<u32>()),
@@ -79,7 +79,7 @@ pub trait Shop: Send + Sync {
     async fn clean_up(&self) -> Result<(), Problem>;
 }
 
-/// How far it is.
+/// The demo's progress.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Orders.
@@ -106,11 +106,11 @@ pub struct Books {
 pub struct OrderPlaced {
     /// Id of the message: the ledger finds it again in the log.
     pub message_id: String,
-    /// Who ordered.
+    /// The customer's ID.
     pub customer: i64,
-    /// The customer's how-manieth order.
+    /// The order's number among those of its customer.
     pub number: i64,
-    /// For how much.
+    /// The amount.
     pub cents: i64,
 }
 
@@ -164,7 +164,7 @@ impl From<OrderPlaced> for Entry {
     }
 }
 
-/// A database that did not do what the demo asked of it.
+/// Converts a database error.
 pub fn database_problem(doing: &'static str) -> impl Fn(sqlx::Error) -> Problem {
     move |error| {
         let exit = match &error {
@@ -192,7 +192,7 @@ pub fn consumer_problem(error: ConsumerError) -> Problem {
     Problem::new(Exit::Failed, format!("run the demo's consumer: {error}"))
 }
 
-/// The order of a record, or what makes it a dead letter.
+/// Returns the order in a record, or the error that makes it a dead letter.
 pub fn read_order(record: &Record) -> Result<OrderPlaced, HandlerError> {
     OrderPlaced::read(record).map_err(HandlerError::permanent)
 }

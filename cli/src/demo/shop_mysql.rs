@@ -18,7 +18,7 @@ use crate::config::StoreSettings;
 use crate::exit::{Exit, Problem};
 use crate::store::OpenStore;
 
-/// No unique constraint on the message: a second effect must be able to happen, to be seen.
+/// The message ID has no unique constraint, so that a duplicate effect would be visible.
 const TABLES: &str = "
 create table customer (id bigint primary key, orders bigint not null);
 create table attempt (id bigint primary key);
@@ -47,7 +47,7 @@ const POOL_OPTIONS: [&str; 5] = ["ssl-mode", "ssl-ca", "ssl-cert", "ssl-key", "s
 /// Connections of the order service, and of the consumer.
 const CONNECTIONS: u32 = 8;
 
-/// See the module.
+/// A [`Shop`] on MySQL or MariaDB.
 pub struct MySqlShop {
     /// The database that the user named. It is used only to create and drop the demo's.
     home: MySqlStore,
@@ -109,7 +109,7 @@ impl MySqlShop {
         Ok(MySqlStore::connect_with(&self.url, self.connection.clone()).await?)
     }
 
-    /// Everything of one order but its end.
+    /// Writes one order, without ending its transaction.
     async fn write(&self, order: &PlannedOrder, tx: &mut MySqlConnection) -> Result<(), Problem> {
         let failed = database_problem("place an order");
         let count = sqlx::query(COUNT_ORDER).bind(order.customer);
@@ -161,7 +161,7 @@ impl Shop for MySqlShop {
         "MySQL"
     }
 
-    /// Enough to commit out of turn.
+    /// Enough for transactions to commit out of order.
     fn clients(&self) -> usize {
         4
     }

@@ -17,7 +17,7 @@ use crate::config::value::Secret;
 use crate::exit::Problem;
 use crate::store::OpenStore;
 
-/// No unique constraint on the message: a second effect must be able to happen, to be seen.
+/// The message ID has no unique constraint, so that a duplicate effect would be visible.
 const TABLES: &str = "
 create table customer (id bigint primary key, orders bigint not null);
 create table attempt (id bigint primary key);
@@ -33,7 +33,7 @@ create table balance (customer bigint primary key, cents bigint not null);
 /// Connections of the order service, and of the consumer.
 const CONNECTIONS: u32 = 8;
 
-/// See the module.
+/// A [`Shop`] on PostgreSQL.
 pub struct PostgresShop {
     url: Secret,
     /// Schema of the outbox's tables.
@@ -73,7 +73,7 @@ impl PostgresShop {
         Ok(PostgresStore::connect(options).await?)
     }
 
-    /// Everything of one order but its end.
+    /// Writes one order, without ending its transaction.
     async fn write(&self, order: &PlannedOrder, tx: &mut PgConnection) -> Result<(), Problem> {
         let failed = database_problem("place an order");
         let number: i64 = sqlx::query_scalar(sql::NEXT_NUMBER)
@@ -127,7 +127,7 @@ impl Shop for PostgresShop {
         "PostgreSQL"
     }
 
-    /// Enough to commit out of turn.
+    /// Enough for transactions to commit out of order.
     fn clients(&self) -> usize {
         4
     }

@@ -24,7 +24,7 @@ create table placed_order (
     number integer not null, cents integer not null);
 ";
 
-/// No unique constraint on the message: a second effect must be able to happen, to be seen.
+/// The message ID has no unique constraint, so that a duplicate effect would be visible.
 const CONSUMER_TABLES: &str = "
 create table applied (
     position integer primary key autoincrement, message_id text not null,
@@ -32,7 +32,7 @@ create table applied (
 create table balance (customer integer primary key, cents integer not null);
 ";
 
-/// See the module.
+/// A [`Shop`] on SQLite.
 pub struct SqliteShop {
     service_file: PathBuf,
     consumer_file: PathBuf,
@@ -56,7 +56,7 @@ impl SqliteShop {
         })
     }
 
-    /// Everything of one order but its end.
+    /// Writes one order, without ending its transaction.
     async fn write(&self, order: &PlannedOrder, tx: &mut SqliteConnection) -> Result<(), Problem> {
         let failed = database_problem("place an order");
         let number: i64 = sqlx::query_scalar(sql::NEXT_NUMBER)

@@ -4,8 +4,8 @@ use sqlx::{ColumnIndex, Database, Decode, Executor, IntoArguments, Pool, Type};
 
 use super::ledger::Entry;
 
-/// Takes the customer's row lock and the next number of their orders: whoever enqueues under it
-/// is in order.
+/// Takes the customer's row lock and the next order number. Messages that are enqueued under that
+/// lock are in order.
 pub const NEXT_NUMBER: &str =
     "update customer set orders = orders + 1 where id = $1 returning orders";
 /// The business row.
@@ -17,7 +17,7 @@ pub const INSERT_APPLIED: &str =
 /// … and the balance that a second effect would falsify.
 pub const ADD_TO_BALANCE: &str = "insert into balance (customer, cents) values ($1, $2) \
      on conflict (customer) do update set cents = balance.cents + excluded.cents";
-/// Says that an order will be tried.
+/// Records that an order will be tried.
 pub const INSERT_ATTEMPT: &str = "insert into attempt (id) values ($1)";
 /// Creates a customer.
 pub const INSERT_CUSTOMER: &str = "insert into customer (id, orders) values ($1, 0)";
@@ -28,7 +28,7 @@ pub const COMMITTED: &str = "select message_id, customer, number, cents from pla
 /// What was applied, in the order of the effects.
 pub const APPLIED: &str = "select message_id, customer, number, cents from applied \
      order by position";
-/// Tried, and nothing came of it.
+/// Counts the orders that were tried and not committed.
 pub const ROLLED_BACK: &str = "select count(*) from attempt a \
      where not exists (select 1 from placed_order o where o.id = a.id)";
 /// How many orders were committed.

@@ -22,37 +22,37 @@ use super::shop::{Names, OrderPlaced, Shop};
 use crate::exit::{Exit, Problem};
 use crate::output::{Output, Unit};
 
-/// A client thinks so long before the next order: without it, the one lock of a SQLite file would
-/// never be free for the relay.
+/// A client's pause before its next order. Without it, the relay would never get the write lock of
+/// a SQLite file.
 const THINK: Duration = Duration::from_millis(1);
-/// How often progress is looked at.
+/// How often progress is checked.
 const LOOK: Duration = Duration::from_millis(50);
-/// Without any progress for so long the demo gives up, and the ledger shows what is missing.
+/// The demo stops after this long without progress, and the ledger shows what is missing.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Time for the last process to finish what is in flight.
 const GRACE: Duration = Duration::from_secs(10);
-/// One message out of so many is sent again at the end, to be recognised.
+/// One in this many messages is resent at the end, to show that the inbox drops duplicates.
 const RESEND_ONE_OF: usize = 100;
 /// Most messages that are sent again.
 const RESEND_MAX: usize = 1_000;
 /// Bytes of the log read at a time.
 const FETCH_BYTES: usize = 1 << 20;
 
-/// Where the story takes place.
+/// The parts of a demo run.
 pub struct Story<'a> {
-    /// The shop's clients and the onlookers; never killed.
+    /// Runs the shop's clients and the progress checks. It is never killed.
     pub runtime: &'a Runtime,
     /// The business side.
     pub shop: &'a Arc<dyn Shop>,
-    /// Where the log is.
+    /// The broker log.
     pub place: &'a Arc<LogPlace>,
-    /// What things are called there.
+    /// The names of the topic and the groups.
     pub names: &'a Names,
-    /// How it speaks.
+    /// Where progress is shown.
     pub output: Output,
 }
 
-/// What became of it.
+/// The result of a run.
 pub struct Told {
     /// What the stores hold.
     pub ledgers: Ledgers,
@@ -62,10 +62,10 @@ pub struct Told {
     pub kills: usize,
 }
 
-/// The process at work, and what tells how it goes.
+/// The running process, and what observes its progress.
 struct Scene<'a> {
     story: &'a Story<'a>,
-    /// Held open through all kills, when it is of this process.
+    /// An in-process log, which stays open through all kills.
     log: Option<Arc<Log>>,
     sabotage: Arc<Sabotage>,
     process: Option<Process>,
@@ -74,7 +74,7 @@ struct Scene<'a> {
 }
 
 impl Story<'_> {
-    /// Tells it to its end; `None` when a signal ended it early.
+    /// Runs the demo to its end. Returns `None` if a signal ended it early.
     pub fn tell(&self, plan: &Plan) -> Result<Option<Told>, Problem> {
         self.runtime.block_on(self.prepare(plan))?;
         let interrupted = self
@@ -118,7 +118,7 @@ impl Story<'_> {
             .await?)
     }
 
-    /// Reads all ledgers from the stores; the log from a fresh start, as its recovery left it.
+    /// Reads all ledgers from the stores. The log is reopened first, so its recovery runs.
     fn read_back(&self, kills: usize) -> Result<Told, Problem> {
         self.runtime.block_on(async {
             let books = self.shop.books().await?;
@@ -179,8 +179,8 @@ impl Scene<'_> {
         ended
     }
 
-    /// The relay has noted all it delivered: until then, asking for a message again only asks for
-    /// one that is not known to be sent.
+    /// Waits until the relay has settled all that it delivered. Before that, a resend would only
+    /// select a message that still counts as unsent.
     fn all_settled(&mut self) -> Result<bool, Problem> {
         let shop = Arc::clone(self.story.shop);
         let admin = self.story.runtime.block_on(shop.store())?.admin;
@@ -195,7 +195,7 @@ impl Scene<'_> {
         })
     }
 
-    /// An operator asks for some messages again; the inbox must recognise every one of them.
+    /// Resends some messages, as an operator would. The inbox must drop every one of them.
     fn some_again(&mut self) -> Result<bool, Problem> {
         let (shop, runtime) = (Arc::clone(self.story.shop), self.story.runtime);
         let names = self.story.names;
@@ -227,8 +227,8 @@ impl Scene<'_> {
         })
     }
 
-    /// Looks again and again until it is done, killing the process when it is called for.
-    /// `false`: interrupted. Gives up, as if it were done, when nothing moves any more.
+    /// Polls until the work is done, and kills the process on request. Returns `false` if
+    /// interrupted. A stall counts as done.
     fn until<M: PartialEq>(
         &mut self,
         mut look: impl FnMut(&Runtime) -> Result<Progress<M>, Problem>,
@@ -313,11 +313,11 @@ enum Event {
 
 struct Progress<M> {
     done: bool,
-    /// Differs from the last one as long as something moves.
+    /// Changes as long as there is progress.
     mark: M,
 }
 
-/// Starts the clients; each takes the next order that nobody has taken.
+/// Starts the clients, which take the orders from one queue.
 async fn open_for_business(shop: &Arc<dyn Shop>, plan: &Plan) -> JoinSet<Result<(), Problem>> {
     let orders: Arc<[PlannedOrder]> = plan.orders.as_slice().into();
     let next = Arc::new(AtomicUsize::new(0));
@@ -339,7 +339,7 @@ async fn open_for_business(shop: &Arc<dyn Shop>, plan: &Plan) -> JoinSet<Result<
 struct Read {
     /// It has read every record that the log holds.
     caught_up: bool,
-    /// So many.
+    /// The number of records in the log.
     records: u64,
 }
 

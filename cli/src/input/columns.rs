@@ -29,7 +29,8 @@ pub struct Columns {
 impl Columns {
     /// Consumes the header and the title rows above it. Returns `None` if there are no rows.
     ///
-    /// `wanted` are the columns that flags name. `line` is the header's line, if the user passed it.
+    /// `wanted` are the columns that flags name. `line` is the header's line, if the user passed
+    /// it.
     pub fn read(
         table: &mut Table,
         wanted: &[&str],

@@ -1,5 +1,4 @@
-//! Keeps anybody from filling a disk with the log: of what clients cause, and of what fails again and again, so many lines a
-//! minute are enough.
+//! Limits the rate of log lines, so that clients and repeated failures cannot fill a disk.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -10,17 +9,17 @@ use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 
-/// Lines of one place in the program within [`TIME`].
+/// The most lines of one call site within [`TIME`].
 const LINES_MAX: u32 = 100;
 /// See [`LINES_MAX`].
 const TIME: Duration = Duration::from_secs(60);
 
-/// Leaves out further lines, and says so. What somebody asked for by `OUTBOX_LOG=debug` he gets.
+/// Suppresses further lines, and logs that once. Debug and trace events are never suppressed.
 #[derive(Default)]
 pub struct Flood(Mutex<HashMap<Identifier, (Instant, u32)>>);
 
 impl Flood {
-    /// Counts a line of this place; answers how many there are.
+    /// Counts a line of this call site, and returns the count in the current interval.
     fn count(&self, place: Identifier, now: Instant) -> u32 {
         let mut places = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (since, lines) = places.entry(place).or_insert((now, 0));
@@ -41,7 +40,7 @@ impl<S: Subscriber> Layer<S> for Flood {
         let lines = self.count(place.callsite(), Instant::now());
         if lines == LINES_MAX + 1 {
             let (file, line) = (place.file().unwrap_or_default(), place.line().unwrap_or(0));
-            // It has a place of its own.
+            // This warning is counted under its own call site.
             tracing::warn!(
                 place = format!("{file}:{line}"),
                 "more than {LINES_MAX} similar log lines in a minute: suppressing the rest"

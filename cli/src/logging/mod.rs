@@ -39,7 +39,8 @@ pub fn start(command: &Command) -> Result<(), Problem> {
     let format = std::env::var(config::variable("log.format")).unwrap_or_default();
     set_format(format.try_into().unwrap_or_default());
     let default = match command {
-        // A daemon tells what it does, lapin what we tell as well; the demo's kills would only alarm.
+        // Daemons log at `info`. lapin only repeats our errors, and the demo's kills would log
+        // alarming ones.
         Command::Relay(_) | Command::Broker(_) => "warn,outbox=info,lapin=off",
         Command::Ui(_) => "warn,outbox_dashboard=info,lapin=off",
         Command::Demo(_) => "off,outbox::demo=warn",
@@ -48,7 +49,7 @@ pub fn start(command: &Command) -> Result<(), Problem> {
         _ => "warn,lapin=off",
     };
     let text = std::env::var(config::LOG_VARIABLE).unwrap_or_else(|_| default.to_owned());
-    // A blank would be taken for a part of a name, and an empty part for `error`.
+    // The parser would read a space as part of a name, and an empty part as `error`.
     let parts = text
         .split(',')
         .map(str::trim)

@@ -33,7 +33,7 @@ enum Topic {
 }
 
 impl Mapping {
-    /// As the command line says, for a store whose payload limit is `payload_max`.
+    /// Returns the mapping of the flags, for a store whose payload limit is `payload_max`.
     pub fn new(args: &args::Send, payload_max: usize) -> Self {
         let topic = match (&args.topic, &args.topic_field) {
             (_, Some(field)) => Topic::Field {
@@ -54,7 +54,7 @@ impl Mapping {
         }
     }
 
-    /// Where the lines go, in a word: the same file sent elsewhere is another import.
+    /// Identifies the topic or its rule. The same file with another target is another import.
     pub fn target(&self) -> String {
         match &self.topic {
             Topic::Fixed(topic) => topic.clone(),

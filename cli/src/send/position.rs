@@ -1,8 +1,8 @@
 //! Which records of an input are already enqueued.
 //!
 //! The store keeps one number per name, and moves it in the transaction that enqueues a batch. This
-//! is version 3 of the format; [`legacy`] reads the earlier ones. It counts records and hashes their
-//! content, so it survives a change of encoding, line ends, whitespace or delimiter.
+//! is version 3 of the format; [`legacy`] reads the earlier ones. It counts records and hashes
+//! their content, so it survives a change of encoding, line ends, whitespace or delimiter.
 //!
 //! | name | number |
 //! |---|---|
@@ -135,7 +135,8 @@ pub struct Progress<'a> {
 }
 
 impl<'a> Progress<'a> {
-    /// Returns the state of an import that skips nothing. `first` is the first record's fingerprint.
+    /// Returns the state of an import that skips nothing. `first` is the first record's
+    /// fingerprint.
     pub fn new(source: Source<'a>, first: u64) -> Self {
         let head = (first >> 1).max(1);
         let name = match source.path {

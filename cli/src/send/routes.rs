@@ -1,4 +1,4 @@
-//! Whether anybody will deliver what is enqueued: a mistyped topic is a lost message.
+//! Finds enqueued topics that no destination covers, because a mistyped topic is never delivered.
 
 use std::collections::BTreeSet;
 
@@ -6,20 +6,20 @@ use outbox_core::{Admin, Message, TopicPattern};
 
 use crate::exit::Problem;
 
-/// Most topics that are named: more of them are one mistake.
+/// The most topics that are listed. Further ones probably have the same cause.
 const UNCOVERED_MAX: usize = 20;
 
 /// The patterns of all destinations, and the topics that none of them covers.
 #[derive(Default)]
 pub struct Routes {
-    /// Empty while no destination was declared: the first relay does that, and begins at the beginning.
+    /// Empty until the first relay declares its destinations, which then start at the beginning.
     patterns: Vec<TopicPattern>,
-    /// Topics that were sent and that nobody covers.
+    /// Enqueued topics that no destination covers.
     pub uncovered: BTreeSet<String>,
 }
 
 impl Routes {
-    /// Reads the patterns in force.
+    /// Reads the patterns from the store.
     pub async fn read(admin: &dyn Admin) -> Result<Self, Problem> {
         let destinations = admin.status().await?.destinations;
         let patterns = destinations.iter().flat_map(|d| &d.patterns);
@@ -29,7 +29,7 @@ impl Routes {
         })
     }
 
-    /// These are enqueued.
+    /// Checks the topics of enqueued messages.
     pub fn sent(&mut self, messages: &[Message]) {
         if self.patterns.is_empty() || self.uncovered.len() >= UNCOVERED_MAX {
             return;

@@ -153,7 +153,8 @@ impl InboxAddress {
             ),
             _ => problem.text.replace("store.url: ", ""),
         };
-        // The whole address, for a password may hold what ends one within a text.
+        // Masks the URL on its own, because a password may contain characters that end a URL within
+        // a text.
         let place = redact_url(self.0.url.expose());
         Problem::new(problem.exit, format!("open the inbox {place}: {text}"))
     }

@@ -15,7 +15,7 @@ use super::{Backend, IfMissing, NameQuery, OpenStore, UnsharedStore, names};
 use crate::config::StoreSettings;
 use crate::exit::Problem;
 
-/// Checks of the doctor that say what this login could not do.
+/// The doctor's checks that report the steps for which this login lacked privileges.
 const RIGHTS: [&str; 3] = ["roles", "relay_settings", "function_rights"];
 
 /// The open stores of this process, by URL and schema. A relay opens its store for delivery, for
@@ -162,8 +162,8 @@ impl Backend for Postgres {
     }
 }
 
-/// What is left for somebody with more rights. The schema is as it should be, so that the doctor failing is no
-/// failure of this command.
+/// Returns the steps that are left for a privileged role. The schema is up to date, so a failure of
+/// the doctor does not fail this command.
 async fn undone(store: &dyn Admin) -> Vec<Finding> {
     let findings = store.doctor().await.unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot check the roles. Hint: run `outbox doctor`");

@@ -71,7 +71,7 @@ pub async fn run(command: &Command, change: &Change<'_>, all: &All<'_>) -> Resul
     let executed = executed.await;
     done.retain(|one| !affected.contains_key(&one.store));
     for one in &mut done {
-        // A preview of nothing is no result.
+        // An empty preview is not reported.
         if let Ok(Part::Printed(preview, _)) = &mut one.result {
             *preview = Printed::default();
         }

@@ -1,4 +1,5 @@
-//! `outbox dead edit`: edits dead or retrying messages with a patch or in an editor, and resends them.
+//! `outbox dead edit`: edits dead or retrying messages with a patch or in an editor, and resends
+//! them.
 
 use std::path::Path;
 use std::process::Command;
@@ -130,7 +131,7 @@ fn confirm(count: u64, selection: &DeadSelection, output: Output) -> Result<(), 
     ask::confirm(&doing, &question, output)
 }
 
-/// A patch as it is, or from `@FILE`.
+/// Parses a literal patch, or reads it from `@FILE`.
 pub(super) fn patch(text: &str) -> Result<Patch, Problem> {
     let Some(path) = text.strip_prefix('@') else {
         return Ok(text.parse()?);
@@ -139,7 +140,7 @@ pub(super) fn patch(text: &str) -> Result<Patch, Problem> {
     Ok(read_text(Path::new(path)).map_err(unreadable)?.parse()?)
 }
 
-/// What a person makes of it.
+/// Has the user edit the message in an editor.
 fn written(id: Uuid, before: &Document) -> Result<Document, Problem> {
     let failed = |error: std::io::Error| cannot(id, &error.to_string());
     let text = serde_json::to_string_pretty(before).unwrap_or_default();

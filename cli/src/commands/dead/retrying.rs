@@ -93,7 +93,8 @@ async fn unselected(
 ) -> Result<Option<String>, Problem> {
     let mut filter = matching(selection)?;
     let (name, was_retrying) = (&selection.destination, filter.is_retrying());
-    // The untried messages are in no group, so a group leaves them out whatever their cause will be.
+    // The untried messages are in no group, so a group leaves them out whatever their cause will
+    // be.
     if was_retrying {
         (filter.group, filter.error) = (None, None);
     }

@@ -1,4 +1,4 @@
-//! Dead letters and redrives, for a person at a terminal.
+//! Dead letters and redrives as text.
 
 use outbox_operations::letters::redrive::Redriven;
 use outbox_operations::letters::{Listed, Shown};

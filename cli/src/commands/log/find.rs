@@ -20,7 +20,7 @@ const ID_HEADER: &str = "ce_id";
 struct Found {
     /// In order of topic, partition and offset.
     records: Vec<Record>,
-    /// How many were looked at.
+    /// The number of records that were read.
     scanned: u64,
     /// Whether there may be more.
     limited: bool,

@@ -1,4 +1,4 @@
-//! `outbox log …`: looks into the bundled log's folder. Only `repair` changes anything in it.
+//! `outbox log …`: inspects the bundled log's directory. Only `repair` changes anything in it.
 
 mod find;
 mod record;
@@ -36,11 +36,11 @@ pub fn run(command: &LogCommand, settings: &Settings, output: Output) -> Result<
     }
 }
 
-/// The log as it stands now: its broker may go on.
+/// Opens a read-only view of the log. Its broker may keep running.
 pub(super) fn view(dir: &Path) -> Result<Arc<Log>, Problem> {
     let log = Log::view(dir).map_err(|error| unopened(&error))?;
     if let Some(damage) = log.damage() {
-        // What is whole is shown all the same.
+        // The intact records are still shown.
         tracing::warn!(%damage, "the broker log is corrupt. Hint: run `outbox log verify` for \
             details");
     }
@@ -49,7 +49,7 @@ pub(super) fn view(dir: &Path) -> Result<Arc<Log>, Problem> {
 
 pub(super) fn unopened(error: &OpenError) -> Problem {
     match error {
-        // The log's own cure is for those who want to write to it.
+        // The log's own hint is meant for a process that wants to write to it.
         OpenError::Locked { dir } => {
             let text = format!(
                 "open the broker log {}: another process has it open. Hint: stop that broker or \

@@ -1,4 +1,4 @@
-//! A record of the log, for a person and for `--json`.
+//! A record of the log, as text and as JSON.
 
 use std::fmt::Write as _;
 
@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::output::line;
 
-/// Bytes of a key or a value that are printed for a person.
+/// Bytes of a key or a value that the text shows.
 const SHOWN_BYTES: usize = 200;
 
 /// A record, copied out of the log.
@@ -32,7 +32,7 @@ pub struct Record {
     pub headers: Vec<(String, Option<Text>)>,
 }
 
-/// Bytes: as text when they are, and in hexadecimal when not.
+/// Bytes as text if they are UTF-8, and otherwise in hexadecimal.
 #[derive(Debug, Serialize)]
 #[serde(untagged)]
 pub enum Text {
@@ -70,7 +70,7 @@ impl Record {
         }
     }
 
-    /// A few lines for a person.
+    /// Returns the record as a few lines of text.
     pub fn lines(&self) -> String {
         let mut lines = format!(
             "{}-{} offset {} at {}\n",

@@ -1,4 +1,4 @@
-//! `outbox log repair`: brings back a log that is damaged.
+//! `outbox log repair`: recovers a corrupt log.
 
 use std::fmt::Write as _;
 use std::os::unix::fs::MetadataExt;

@@ -46,8 +46,8 @@ pub fn run(dir: &Path, args: &LogTail, output: Output) -> Result<Exit, Problem> 
     Ok(Exit::Ok)
 }
 
-/// The last records of a partition. In a compacted one offsets are missing, so that it goes further
-/// back until there are enough.
+/// Returns the last records of a partition. A compacted one has missing offsets, so this reads
+/// further back until it has enough.
 fn last(log: &Log, topic: &str, partition: u32, limit: usize) -> Result<Vec<Record>, Problem> {
     let offsets = log.offsets(topic, partition);
     let (first, end) = offsets.map_err(|e| unreadable(&e.into()))?;

@@ -18,7 +18,7 @@ struct Report {
     batches: u64,
     records: u64,
     bytes: u64,
-    /// Whole frames behind the last checkpoint.
+    /// Intact frames after the last checkpoint.
     wal_frames: u64,
     damage: Vec<Place>,
     notes: Vec<Place>,
@@ -41,7 +41,7 @@ impl From<Damage> for Place {
     }
 }
 
-/// Runs the command: [`Exit::Failed`] when something is damaged.
+/// Runs the command: [`Exit::Failed`] if anything is corrupt.
 pub fn run(dir: &Path, output: Output) -> Result<Exit, Problem> {
     let verified = outbox_log_broker::verify(dir);
     let report = report(verified.map_err(|error| unopened(&error))?);

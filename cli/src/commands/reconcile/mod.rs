@@ -1,4 +1,5 @@
-//! `outbox reconcile`: shows that everything committed has arrived, and sends exactly what has not.
+//! `outbox reconcile`: checks that every committed message has arrived, and resends only the
+//! missing ones.
 
 mod html;
 mod ledgers;
@@ -50,7 +51,7 @@ pub async fn run(
     finish(args, &*store.admin, said, missing, settings, output).await
 }
 
-/// The report, and what was done about it.
+/// What `--json` prints: the report, and the result of a resend.
 #[derive(Debug, Serialize)]
 pub(super) struct Said {
     #[serde(flatten)]
@@ -67,7 +68,7 @@ pub(super) struct Said {
     scheduled: u64,
     /// Seqs of the range that have no message.
     absent_seqs: u64,
-    /// Messages that were asked for again; `null` without --resend.
+    /// Messages that were queued for a resend; `null` without --resend.
     pub resent: Option<u64>,
     /// They were only counted.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -195,7 +196,7 @@ async fn finish(
     }
     let is_empty = said.verdict == "ok" && said.report.outbox.committed == 0;
     Ok(match args.topic {
-        // Mistyped it would be well for ever.
+        // Otherwise a mistyped topic would always pass.
         Some(_) if is_empty => Exit::NotFound,
         _ => exit,
     })

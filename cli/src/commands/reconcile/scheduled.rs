@@ -35,7 +35,8 @@ pub fn pairs(settings: &Settings) -> impl Iterator<Item = (&ReconcileSettings, &
     })
 }
 
-/// What `--scheduled` stands for, beside what is to be done about it.
+/// Returns the arguments of the comparison that `--scheduled` selects, combined with the flags in
+/// `asked`.
 pub fn now(asked: &args::Reconcile, settings: &Settings) -> Result<args::Reconcile, Problem> {
     let is_asked = |name: &String| asked.destination.as_ref().is_none_or(|asked| asked == name);
     let wanted: Vec<_> = pairs(settings).filter(|(_, name)| is_asked(name)).collect();
@@ -74,7 +75,7 @@ pub fn now(asked: &args::Reconcile, settings: &Settings) -> Result<args::Reconci
     }
 }
 
-/// What the relay of these settings is to compare.
+/// Returns the scheduled comparisons of a relay with these settings.
 pub fn scheduled(
     settings: &watch::Receiver<Settings>,
     store: &dyn Store,
@@ -94,7 +95,7 @@ pub fn scheduled(
         .collect()
 }
 
-/// As somebody would say it on the command line.
+/// Converts a `[[reconcile]]` to the equivalent command-line arguments.
 fn arguments(of: &ReconcileSettings, destination: &str) -> args::Reconcile {
     args::Reconcile {
         destination: Some(destination.to_owned()),
@@ -130,7 +131,7 @@ impl Scheduled {
             run.found.at = chrono::Utc::now();
             return Ok((run, Unseen::default()));
         }
-        // Nobody watches a progress bar here.
+        // JSON mode hides the progress bar.
         let output = Output { json: true };
         let settings = self.settings.borrow().clone();
         let compared = Compared {

@@ -1,4 +1,4 @@
-//! The report for a person at a terminal.
+//! The report as text.
 
 use chrono::{DateTime, SecondsFormat, Utc};
 use outbox_reconcile::LedgerReport;
@@ -52,7 +52,7 @@ pub(super) fn counts(ledger: &LedgerReport) -> [(&'static str, u64); 8] {
     })
 }
 
-/// What is missing by topic, and some of everything that was found.
+/// Returns the missing messages by topic, and examples of each kind of finding.
 fn found(ledger: &LedgerReport) -> String {
     if ledger.examples.is_empty() {
         return String::new();

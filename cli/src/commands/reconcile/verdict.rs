@@ -152,7 +152,7 @@ impl Found<'_> {
         self.report.ledgers.iter().map(count).sum()
     }
 
-    /// What can be done about each problem.
+    /// Returns the hint for each problem.
     fn cures(self) -> String {
         let cures = [
             (

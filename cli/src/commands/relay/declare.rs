@@ -51,7 +51,7 @@ pub fn log_destinations(settings: &Settings) {
     }
 }
 
-/// It would send everything that is retained once more.
+/// Rejects a renamed destination, which would send every retained message again.
 pub fn refuse_new_name(settings: &Settings, stored: &[Destination]) -> Result<(), Problem> {
     let configuration = configuration(settings);
     let Some((old, new)) = difference::renamed(&configuration, stored) else {

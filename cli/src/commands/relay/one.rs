@@ -21,7 +21,7 @@ pub async fn connect(settings: &Settings) -> Result<OpenStore, Problem> {
         false => IfMissing::Create,
     };
     let store = open(&settings.store, missing).await?;
-    // First of all, so that a login without any role hears of the one for relays.
+    // This comes first, so that the error for a login without any role names the relay's role.
     store.store.check().await?;
     tracing::info!(
         store = crate::send::store_name(&settings.store),
@@ -94,7 +94,7 @@ pub async fn run(
     }
 }
 
-/// `None` when nobody may prepare messages.
+/// Returns `None` if prepared messages are not configured.
 async fn prepared_options(settings: &Settings) -> Result<Option<PreparedOptions>, Problem> {
     let section = &settings.prepared;
     let Some(http) = super::prepared_http(settings) else {

@@ -1,7 +1,7 @@
 //! `outbox demo --ui`: a shop that keeps running, with two failures to repair in the dashboard.
 //!
-//! A faulty release has enqueued orders that the broker rejects (`registry`), and a carrier's outage
-//! has made one consumer dead-letter some others (`shop`).
+//! A faulty release has enqueued orders that the broker rejects (`registry`), and a carrier's
+//! outage has made one consumer dead-letter some others (`shop`).
 
 mod registry;
 mod shop;

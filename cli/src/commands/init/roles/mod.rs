@@ -81,7 +81,8 @@ fn failed(what: &str, error: &sqlx::Error) -> Problem {
     Problem::new(exit, format!("{what}: {error}"))
 }
 
-/// A role that has one of our names may be another's, and a grant would pass on all it has.
+/// A role with one of our names may exist for another purpose, and a grant would pass on all its
+/// privileges.
 fn too_powerful(role: &str, login: &str, power: &str) -> Problem {
     let text = format!(
         "grant {role} to {login:?}: that role has {power}, which the login would get too. Hint: \
