@@ -7,7 +7,7 @@ use std::sync::Once;
 pub fn ensure_crypto_provider() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
-        // An error says that somebody chose another one before, which is their right.
+        // An error means that the application has already chosen a provider.
         let _ = rustls::crypto::ring::default_provider().install_default();
     });
 }

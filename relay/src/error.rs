@@ -6,13 +6,13 @@ use outbox_core::StoreError;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RelayError {
-    /// The store refuses to be relayed from; the text says the cure.
+    /// The store rejects the relay. The text has a hint.
     #[error(transparent)]
     Store(#[from] StoreError),
     /// Health and metrics, or prepared messages, cannot be served.
     #[error(transparent)]
     Http(#[from] HttpError),
-    /// An option makes no sense.
+    /// An option is invalid.
     #[error("start the relay: {field} is {value}, {rule}")]
     Option {
         /// The option.
@@ -45,7 +45,7 @@ pub enum RelayError {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum HttpError {
-    /// The address is reachable from outside, and nobody said it may be.
+    /// The address is not a loopback address, and `allow_remote` is not set.
     #[error(
         "listen on {addr}: it is not a loopback address, and /metrics and /readyz have no \
          authentication. Hint: use 127.0.0.1, or allow the address explicitly"
@@ -54,7 +54,7 @@ pub enum HttpError {
         /// The address.
         addr: std::net::SocketAddr,
     },
-    /// The same, where clients show tokens.
+    /// The same, for a port at which clients send tokens.
     #[error(
         "listen on {addr}: it is not a loopback address, so clients' tokens would cross the \
          network unencrypted. Hint: use 127.0.0.1 behind a TLS proxy, or allow the address \
@@ -69,7 +69,7 @@ pub enum HttpError {
     Listen {
         /// The address.
         addr: std::net::SocketAddr,
-        /// What the system said.
+        /// The operating system's error.
         source: std::io::Error,
     },
 }

@@ -12,8 +12,8 @@ pub(crate) const PROBE_MESSAGES: usize = 16;
 /// Pause of a target's first attempts for each one that failed without evidence: 160 a second.
 pub(crate) const PROBE_SPACING: Duration = Duration::from_micros(6_250);
 
-/// Time between the due times of a target's deferred jobs. It bounds the rewriting of their records,
-/// and the rate at which they drain.
+/// Time between the due times of a target's deferred jobs. It bounds the rewriting of their
+/// records, and the rate at which they drain.
 pub(crate) const DEFER_SPACING: Duration = Duration::from_micros(200);
 
 /// The same for large messages, in payload bytes a second: each is read again when it is due.
@@ -22,21 +22,21 @@ pub(crate) const DEFER_BYTES_RATE: f64 = 64.0 * 1024.0 * 1024.0;
 /// Concurrent calls to independent targets. Troubled targets get half of them.
 pub(crate) const CALLS_MAX: usize = 512;
 
-/// Concurrent calls to pipelined targets. With fewer, a new message waits for a response more often.
-/// Each one costs Kafka's adapter a connection to each broker.
+/// Concurrent calls to pipelined targets. With fewer, a new message waits for a response more
+/// often. Each one costs Kafka's adapter a connection to each broker.
 pub(crate) const PIPELINED_CALLS_MAX: usize = 5;
 
 /// A target is logged after this many failed calls in a row. Fewer would log every throttled call.
 pub(crate) const FAILURES_LOGGED: u32 = 3;
 
-/// A broker begins no further message so long after it was given a batch: a stop, a lease that ends, and the
-/// settle of what was sent wait for no more than this and the messages under way.
+/// A broker begins no further message this long after it got a batch. A stop, the end of a lease
+/// and a settle wait only for this time and for the messages in flight.
 pub const PUBLISH_PATIENCE: Duration = Duration::from_secs(1);
 
-/// Messages of a page before it is known how fast the broker is. Five quick calls make a full page of it.
+/// Messages of a page before the broker's speed is known. Five quick calls grow it to a full page.
 pub const WINDOW_START: usize = 512;
 
-/// Fewest messages of a page however slow a broker is that answers: so many may go side by side.
+/// Fewest messages of a page, however slowly a broker responds. This many may be sent concurrently.
 pub const WINDOW_FLOOR: usize = 64;
 
 /// Payload bytes of a page before the link's speed is known: under 3 s at 100 kB/s.
@@ -60,15 +60,16 @@ pub const SUSPECTS_MAX: usize = 65_536;
 /// Timeout of the check of whether a broker that drops connections is reachable.
 pub const BROKER_CHECK_MAX: Duration = Duration::from_secs(5);
 
-/// Longest wait of a message whose place at the broker takes none for now. It is an eighth of the message's
-/// age, so that thousands of them cost little however long it lasts, and a short outage is over soon.
+/// Longest wait of a message whose target is unavailable. The wait is an eighth of the message's
+/// age, so thousands of them cost little in a long outage, and delivery resumes soon after a short
+/// one.
 pub const HELD_RETRY_MAX: Duration = Duration::from_secs(300);
 
-/// A broker that took nothing for so long is asked every [`HELD_RETRY_MAX`] only: nobody waits for it by the second, and
-/// a webhook's receiver may never come back.
+/// A broker that has accepted nothing for this long is retried only every [`HELD_RETRY_MAX`].
+/// Seconds no longer matter then, and a webhook's receiver may never return.
 pub const GIVEN_UP_AFTER: Duration = Duration::from_hours(24);
 
-/// Shortest wait of such a message.
+/// Shortest wait of a message whose target is unavailable.
 pub const HELD_RETRY_STEP: Duration = Duration::from_secs(1);
 
 /// Most delivery records that one store call reads.
@@ -95,24 +96,23 @@ pub const SLOW_CALL_MEMORY: Duration = Duration::from_secs(300);
 /// Factor by which each further handover in one broker outage waits longer.
 pub const HANDOVER_BACKOFF: u32 = 8;
 
-/// Longest wait of the loop when nothing happens: wall-clock jumps, lag and deadlines are looked
-/// at this often.
+/// Longest wait of an idle loop. Wall-clock jumps, lag and deadlines are checked this often.
 pub const TICK: Duration = Duration::from_secs(1);
 
-/// Longest time between two heart beats, each of which costs the store a commit: an operator who pauses a
-/// destination sees it stop within a second, and PostgreSQL writes 3.9 MB of WAL a day.
+/// Longest time between two heartbeats, each of which costs the store a commit. With this value a
+/// paused destination stops within a second, and PostgreSQL writes 3.9 MB of WAL a day.
 pub const BEAT_INTERVAL_MAX: Duration = Duration::from_millis(900);
 
-/// Part of the lease's TTL by which its deadline is earlier than any take-over: room for the
-/// clocks' drift and for a publish call that is just being made.
+/// A lease's deadline precedes any takeover by the TTL divided by this. The margin covers clock
+/// drift, and a publish call that is just starting.
 pub const LEASE_MARGIN_DIVISOR: u32 = 5;
 
-/// Part of the TTL for which a lease may lie free before anybody takes it, whatever the shares
-/// say. With the defaults, every relay has sent a heartbeat by then, and so has seen it.
+/// After a lease has been free for the TTL divided by this, any relay claims it, even beyond its
+/// share. With the defaults, every relay has sent a heartbeat by then, and so has seen it.
 pub const UNWANTED_DIVISOR: u32 = 4;
 
-/// Wait before a destination that needs a person is tried again: `outbox adopt`, or whatever the
-/// cure was, shows within this time.
+/// Wait before a destination that needs an operator is tried again. `outbox adopt` or another fix
+/// takes effect within this time.
 pub const STOPPED_RETRY: Duration = Duration::from_secs(15);
 
 /// Wait before a lease that was just lost or fenced is competed for again.
@@ -159,33 +159,33 @@ pub const SURVEY_PAUSE_FACTOR: u32 = 20;
 /// The longest such pause, which is how old the backlog gauges can be.
 pub const SURVEY_INTERVAL_MAX: Duration = Duration::from_secs(60);
 
-/// Relays that look at their store at least this often need no bell.
+/// Relays that poll their store at least this often need no wake-up notifications.
 pub const POLL_WITHOUT_BELL: Duration = Duration::from_secs(1);
 
-/// How often the store is asked what waits: each time it reads some thousand rows.
+/// How often the backlog is measured. Each time reads a few thousand rows.
 pub const SURVEY_INTERVAL: Duration = Duration::from_secs(15);
 
-/// Consumers of which an alert tells by name that they are behind: of more it tells the number, for an inbox that fails has
-/// all of its consumers fall silent at once.
+/// Lagging consumers that are alerted by name. Further ones are only counted, because all consumers
+/// of an inbox stop reporting when it fails.
 pub const UNAPPLIED_NAMED_MAX: usize = 20;
 
-/// What is so for so long is told once more.
+/// An alert that is still firing after this long is sent again.
 pub const ALERT_AGAIN_AFTER: Duration = Duration::from_hours(24);
 
-/// Alerts on their way to the grouping; past it they are counted and dropped.
+/// Alerts that wait to be grouped. Further ones are counted and dropped.
 pub const ALERT_QUEUE: usize = 1_024;
 
-/// Groups of alerts remembered. Past it the oldest silent one goes.
+/// Groups of alerts in memory. Beyond this, the oldest one without a waiting notice is evicted.
 pub const ALERT_GROUPS_MAX: usize = 1_024;
 
-/// What happened so long ago can be seen in the store: before a notice of it is sent, somebody looks whether it is
-/// still so.
+/// An event of this age is visible in the store. Before its notice is sent, the relay checks that
+/// it still applies.
 pub const ALERT_SETTLED_AFTER: Duration = Duration::from_secs(5);
 
-/// Longest such look. Whoever cannot look says what he knows.
+/// Timeout of the check that an alert still applies. After it, the alert is sent unchecked.
 pub const ALERT_LOOK_MAX: Duration = Duration::from_secs(5);
 
-/// Notices on their way to one sink; past it they are counted and dropped.
+/// Notices that wait for one sink. Further ones are counted and dropped.
 pub const SINK_QUEUE: usize = 1_024;
 
 /// A notice is retried for this long while its webhook is busy or unreachable.
@@ -197,70 +197,74 @@ pub const SINK_TRIES: u32 = 3;
 /// Longest delivery to an alert sink.
 pub const SINK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Connections that the HTTP server has at a time; the oldest gives way to a further one. Each takes one of the
-/// files that the process may open.
+/// Concurrent connections of the HTTP server. A further one evicts the oldest. Each uses a file
+/// descriptor.
 pub const HTTP_CONNECTIONS_MAX: usize = 64;
 
-/// How long the oldest connection has to give way before the next one has to as well. A further connection waits so long for each that
-/// cannot.
+/// How long an evicted connection may take to close before the next oldest is evicted too. A new
+/// connection waits this long for each one that cannot close.
 pub const HTTP_GIVE_WAY: Duration = Duration::from_millis(10);
 
-/// An HTTP connection to which nothing was sent for so long is closed: its request must have come, and its
-/// answer be taken, by then.
+/// An HTTP connection is closed when nothing was sent to it for this long. The client must send its
+/// request and read the response within that time.
 pub const HTTP_STALL_MAX: Duration = Duration::from_secs(20);
 
 /// Pause after a failed accept, which would otherwise fail again at once.
 pub const HTTP_ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Connections of those who prepare messages; the oldest gives way to a further one. Each may hold a body.
+/// Concurrent connections for prepared messages. A further one evicts the oldest. Each may hold a
+/// request body.
 pub const PREPARED_CONNECTIONS_MAX: usize = 256;
 
-/// Requests of one client that are worked on at a time; its others wait, with their bodies unread. The store has few connections for
-/// all clients together.
+/// Requests of one client that are processed at a time. Its others wait with their bodies unread,
+/// because all clients share a few store connections.
 pub const PREPARED_REQUESTS_AT_ONCE: usize = 2;
 
-/// Requests of one client that are here at a time; further ones are refused. A connection whose request waits cannot give way, so
-/// no client may have all of them.
+/// Requests of one client that are in progress or waiting. Further ones are rejected. A connection
+/// whose request waits cannot be evicted, so one client must not occupy them all.
 pub const PREPARED_REQUESTS_MAX: usize = PREPARED_CONNECTIONS_MAX / 4;
 
-/// Longest that a body may take: its client's others wait for it.
+/// Timeout for reading a request body. The client's other requests wait meanwhile.
 pub const PREPARED_BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Longest body of a request that prepares a message: the largest payload in base64, and what stands around it.
+/// Largest body of a request that prepares a message: the largest payload in base64, plus the other
+/// fields.
 pub const PREPARED_BODY_BYTES_MAX: usize = 2 * outbox_core::limits::PAYLOAD_BYTES_MAX;
 
 /// Shortest token of a client: a shorter one could be guessed.
 pub const PREPARED_TOKEN_BYTES_MIN: usize = 16;
 
-/// How long a client has to decide before it is asked, when it says nothing else.
+/// The default time that a client has to decide a message before the relay calls its check URL.
 pub const PREPARED_CHECK_AFTER: Duration = Duration::from_secs(60);
 
-/// The longest that it may say: a message whose client has died waits so long.
+/// The longest such time that a client may request. The message of a crashed client waits this
+/// long.
 pub const PREPARED_CHECK_AFTER_MAX: Duration = Duration::from_hours(24);
 
-/// How often the store is asked whether somebody is to be asked.
+/// How often the store is polled for prepared messages whose check is due.
 pub const PREPARED_LOOK: Duration = Duration::from_secs(1);
 
-/// Questions to one client at a time: it may be just starting again.
+/// Concurrent requests to one client's check URL. The client may just be restarting.
 pub const PREPARED_CHECKS_AT_ONCE: usize = 8;
 
-/// Longest answer of a check URL, in time …
+/// Timeout of a request to a check URL.
 pub const PREPARED_ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// … and in bytes: a state is all that is wanted.
+/// Largest response of a check URL, which only needs to contain a state.
 pub const PREPARED_ANSWER_BYTES_MAX: usize = 16 * 1024;
 
-/// For so long a message that one relay asks about is no other relay's. One that dies meanwhile delays its answer by that.
+/// How long one relay claims a message for its check. If that relay crashes, the check is delayed
+/// by this long.
 pub const PREPARED_CLAIM: Duration = Duration::from_secs(30);
 
 /// How often undecided messages are counted, which reads all of them.
 pub const PREPARED_SURVEY: Duration = Duration::from_secs(5);
 
-/// A thread of the runtime that has not yielded for so long is told of: every other task that it serves
-/// waits.
+/// A runtime thread that has not yielded for this long is reported, because all its other tasks
+/// wait.
 pub const STALL: Duration = Duration::from_secs(1);
 
-/// How often the threads of the runtime are looked at.
+/// How often the runtime's threads are checked.
 pub const STALL_LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A limit of an earlier release.

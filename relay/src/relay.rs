@@ -68,7 +68,8 @@ impl Relay {
         self
     }
 
-    /// Wakes idle leaders: ring it after a commit when `poll_idle` is long.
+    /// Returns a handle that wakes idle leaders. Call [`Bell::ring`] after a commit if `poll_idle`
+    /// is long.
     pub fn bell(&self) -> Bell {
         self.0.relay.bell.clone()
     }
@@ -94,8 +95,8 @@ impl Relay {
     /// by the next leader.
     ///
     /// # Errors
-    /// When it cannot run at all: options without sense, a port that cannot be had, a store that
-    /// refuses, a guard that fails. An unreachable store is waited for.
+    /// If it cannot run at all: an option is invalid, a port cannot be bound, the store rejects it,
+    /// or a guard fails. It waits for an unreachable store.
     ///
     /// # Cancellation
     /// Dropping the future is like a crash: nothing is lost, some messages may be sent again, and

@@ -10,7 +10,8 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
 
-/// Variables that a command is given. The others of a relay hold the passwords of its store and brokers.
+/// The variables that a command inherits. The relay's others may hold the passwords of its store
+/// and brokers.
 const VARIABLES: [&str; 9] = [
     "PATH",
     "HOME",
@@ -25,10 +26,9 @@ const VARIABLES: [&str; 9] = [
 
 /// Runs a command for each alert, with the alert as one JSON object on its standard input.
 ///
-/// It runs without a shell, and is killed, with whatever it has started, when it takes longer than
-/// an alert may. Its output is dropped; a status other than 0 is logged as a failure. Of the relay's
-/// environment it sees `PATH`, `HOME` and a few more, and those named by
-/// [`CommandSink::pass_env`].
+/// It runs without a shell. When the sink's timeout expires, it is killed together with its child
+/// processes. Its output is dropped, and a status other than 0 is logged as a failure. It inherits
+/// `PATH`, `HOME` and a few more variables, and those named by [`CommandSink::pass_env`].
 #[derive(Clone, Debug)]
 pub struct CommandSink {
     program: String,
@@ -37,7 +37,7 @@ pub struct CommandSink {
     variables: Vec<String>,
 }
 
-/// Why a command is no sink.
+/// Why a command did not accept an alert.
 #[derive(Debug, thiserror::Error)]
 enum CommandError {
     #[error("start {program:?}: {source}")]
@@ -83,16 +83,16 @@ impl CommandSink {
     }
 }
 
-/// A command that is killed, with whatever it has started, when this is dropped before it has ended: what hangs in a script is a
-/// program that it waits for.
+/// Kills an unfinished command and its process group when dropped. A script that hangs is usually
+/// waiting for a child process.
 struct Running(Child);
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // One that has ended has no id any more; what it left running is meant to.
+        // A finished command has no ID. The processes that it left running are meant to continue.
         let id = self.0.id().and_then(|id| id.try_into().ok());
         if let Some(group) = id.and_then(Pid::from_raw) {
-            // Refused only where all of it runs as another user by now.
+            // This fails only if the whole group now runs as another user.
             let _ = kill_process_group(group, Signal::KILL);
         }
     }
@@ -228,7 +228,8 @@ mod tests {
         let path = pipe.display().to_string();
         let script = r#"sleep 60 > "$0"; true"#;
         let (sink, alert) = (CommandSink::new("sh", ["-c", script, &path]), alert());
-        // It opens when the script's child has the other end, and ends when nobody has it any more.
+        // The FIFO opens when the script's child has its other end, and ends when no process has
+        // that.
         let opened = tokio::task::spawn_blocking(|| File::open(path));
         let mut child = tokio::select! {
             _ = sink.send(&alert) => panic!("it hangs"),

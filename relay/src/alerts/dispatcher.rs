@@ -22,8 +22,8 @@ const QUEUE_OF_STORES: usize = 32_768;
 /// The longest that a notification waits for the store to record its alert.
 const SAVE_WAIT_MAX: std::time::Duration = std::time::Duration::from_millis(500);
 
-/// The task that groups and hands out. It ends when every [`Alerts`] is gone and what they said
-/// is delivered.
+/// The task that groups alerts and passes them to the sinks. It ends when every [`Alerts`] is
+/// dropped and their events are delivered.
 pub(crate) struct Dispatcher {
     events: mpsc::Receiver<Event>,
     counts: Arc<Counts>,
@@ -40,7 +40,7 @@ pub(crate) struct Dispatcher {
 }
 
 impl Dispatcher {
-    /// A dispatcher for `sinks`, and the end to tell it things.
+    /// Returns a dispatcher for `sinks`, and the handle that reports to it.
     pub(crate) fn new(
         sinks: &[Arc<dyn AlertSink>],
         interval: std::time::Duration,
@@ -83,7 +83,7 @@ impl Dispatcher {
         (alerts, dispatcher)
     }
 
-    /// Runs until nobody can say anything any more.
+    /// Runs until every [`Alerts`] is dropped.
     pub(crate) async fn run(mut self) {
         loop {
             let next = self.groups.next().into_iter().chain(self.crowd.next());
@@ -107,7 +107,7 @@ impl Dispatcher {
             let notices = self.crowd.pass(notices, self.began.elapsed());
             self.hand_out(notices);
         }
-        // What waited for the end of its interval is said before the process goes.
+        // Notices that wait for the end of their interval are sent before the process exits.
         self.add_counts();
         let mut rest = self.crowd.pass(self.groups.flush(), self.began.elapsed());
         rest.extend(self.crowd.flush());
@@ -136,7 +136,8 @@ impl Dispatcher {
         }
     }
 
-    /// Leaves out messages that were dead and have been resent or discarded while their notice waited.
+    /// Leaves out messages that were dead and have been resent or discarded while their notice
+    /// waited.
     async fn still_so(&self, mut notices: Vec<Event>) -> Vec<Event> {
         let doubtful = |event: &Event| event.waited && event.kind == AlertKind::Dead;
         let Some(store) = self.store.as_ref().filter(|_| notices.iter().any(doubtful)) else {

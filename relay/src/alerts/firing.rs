@@ -71,7 +71,7 @@ impl OpenStores {
     }
 }
 
-/// Makes "still so" and "still not so" cheap.
+/// The open alerts. They make it cheap to repeat a call that fires or resolves one.
 #[derive(Default)]
 pub(super) struct Firing {
     has_any: AtomicBool,

@@ -1,8 +1,9 @@
 //! Grouping and rate limit, without time or tasks of its own.
 //!
-//! For each kind, destination and cause: the first event is said at once; what follows within the interval
-//! is gathered and said at its end as one notice with the sum. A state that ends before its
-//! beginning was said is not said at all. One that lasts is said again each day: nobody reads a notice of last week.
+//! For each kind, destination and cause, the first event is sent at once. Later ones within the
+//! interval are sent at its end, as one notice with their sum. An alert that resolves before it was
+//! sent is dropped. One that keeps firing is sent again each day, so that operators do not overlook
+//! it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,10 +14,11 @@ use outbox_core::{Alert, AlertKind, AlertState};
 use super::{Cause, RepeatableMap};
 use crate::limits;
 
-/// Replaces [`limits::ALERT_GROUPS_MAX`] for many stores. A forgotten alert gets no `resolved` notice.
+/// Replaces [`limits::ALERT_GROUPS_MAX`] for many stores. A forgotten alert gets no `resolved`
+/// notice.
 const GROUPS_OF_STORES_MAX: usize = 32_768;
 
-/// Something to tell, perhaps.
+/// A change of an alert, which may become a notice.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Event {
     pub kind: AlertKind,
@@ -27,9 +29,9 @@ pub(crate) struct Event {
     pub cause: Cause,
     pub count: u64,
     pub text: String,
-    /// It is said some time after the last of it happened, and may be over.
+    /// It is sent some time after its last occurrence, and may no longer apply.
     pub waited: bool,
-    /// Another relay tells how it goes on: nothing is said.
+    /// Another relay takes the alert over, so no notice is sent.
     pub left: bool,
     /// It resolves what another relay has fired.
     pub is_inherited: bool,
@@ -80,7 +82,7 @@ impl Event {
 /// A kind, a destination, a store and a cause.
 pub(super) type Key = (AlertKind, Option<String>, Option<Arc<str>>, Cause);
 
-/// Whether it is so until it ends; the others happen, and are counted.
+/// Returns whether the kind is a condition that lasts. The other kinds count events.
 fn lasts(kind: AlertKind) -> bool {
     match kind {
         AlertKind::Outage
@@ -95,15 +97,15 @@ fn lasts(kind: AlertKind) -> bool {
     }
 }
 
-/// What one alert said last, and what it has to say next.
+/// The last notice of one alert, and its next one.
 #[derive(Debug)]
 struct Group {
     said_at: Duration,
     said: AlertState,
-    /// What lasts, and since when.
+    /// The condition that is firing, and since when.
     lasting: Option<(Event, Duration)>,
     waiting: Option<Event>,
-    /// When something happened last.
+    /// When the last event arrived.
     heard_at: Duration,
 }
 
@@ -125,7 +127,7 @@ impl Groups {
         }
     }
 
-    /// Takes an event in.
+    /// Adds an event.
     pub(crate) fn add(&mut self, event: Event, now: Duration) {
         let key = event.key();
         if event.left {
@@ -154,7 +156,7 @@ impl Groups {
             group.lasting = (event.state == AlertState::Firing).then(|| (event.clone(), now));
         }
         let quiet = now.saturating_sub(group.said_at) >= self.interval;
-        // The end of what was said is told at once: somebody is waiting for it.
+        // The resolution of a sent alert goes out at once, because an operator is waiting for it.
         let ends = event.state == AlertState::Resolved && group.said == AlertState::Firing;
         match (&mut group.waiting, event.state) {
             (None, AlertState::Resolved) if group.said == AlertState::Resolved => {}
@@ -197,7 +199,7 @@ impl Groups {
         self.ready.push(event);
     }
 
-    /// What is to be said now.
+    /// Returns the notices that are due.
     pub(crate) fn due(&mut self, now: Duration) -> Vec<Event> {
         for group in self.groups.values_mut() {
             if now.saturating_sub(group.said_at) >= self.interval
@@ -244,7 +246,7 @@ impl Groups {
         ended.filter_map(other).collect()
     }
 
-    /// When something will be to be said.
+    /// Returns when the next notice is due.
     pub(crate) fn next(&self) -> Option<Duration> {
         let next = |group: &Group| match (&group.waiting, &group.lasting) {
             (Some(_), _) => Some(group.said_at + self.interval),
@@ -254,7 +256,7 @@ impl Groups {
         self.groups.values().filter_map(next).min()
     }
 
-    /// Everything that waits, at the end.
+    /// Returns all waiting notices, at shutdown.
     pub(crate) fn flush(&mut self) -> Vec<Event> {
         let waiting = self.groups.values_mut().filter_map(|g| g.waiting.take());
         self.ready.extend(waiting);

@@ -1,7 +1,7 @@
 //! The alert about a loss that a broker has reported, and its end.
 //!
-//! It ends when the broker has every message of the window again. The relay reads the broker to find
-//! out. If it cannot, the alert ends after [`REMEMBERED`].
+//! It ends when the broker has every message of the window again. The relay reads the broker to
+//! find out. If it cannot, the alert ends after [`REMEMBERED`].
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};

@@ -1,8 +1,9 @@
-//! What operators are told, grouped and rate-limited, and where it goes.
+//! Groups and rate-limits alerts, and sends them to the sinks.
 //!
-//! Whoever sees something tells [`Alerts`], which never waits: states go through a queue, and things that happen in
-//! crowds are summed up, so that none is left out of the count. A task groups what comes in
-//! (`group`) and hands notices to each sink's own task, so that a slow webhook delays nobody.
+//! Any part of the relay reports to [`Alerts`], which never blocks. Conditions go through a queue.
+//! Frequent events are summed up instead, so that their count is exact. One task groups the input
+//! (`group`), and passes the notices to a task for each sink, so a slow webhook delays nothing
+//! else.
 
 mod command;
 mod crowd;
@@ -39,7 +40,7 @@ pub(crate) const SUBJECT_PREFIX: &str = "check:";
 /// A map that iterates in the same order in every run. Only operators choose its keys.
 type RepeatableMap<K, V> = HashMap<K, V, BuildHasherDefault<DefaultHasher>>;
 
-/// The end everybody holds. Cheap to clone; no call waits.
+/// The handle that fires and resolves alerts. Cheap to clone; no call blocks.
 #[derive(Clone)]
 pub(crate) struct Alerts {
     events: mpsc::Sender<Event>,
@@ -52,7 +53,7 @@ pub(crate) struct Alerts {
     store: Option<(Arc<str>, Arc<Alerts>)>,
 }
 
-/// What has happened since the dispatcher looked last: one sum for each kind and destination.
+/// The events since the dispatcher last read them: one sum for each kind and destination.
 #[derive(Default)]
 struct Counts {
     sums: Mutex<RepeatableMap<Key, Event>>,
@@ -88,7 +89,7 @@ impl Alerts {
         }
     }
 
-    /// A state began. Said once until it is resolved.
+    /// Fires an alert for a condition. Further calls do nothing until it is resolved.
     pub(crate) fn fire(
         &self,
         kind: AlertKind,
@@ -123,7 +124,7 @@ impl Alerts {
             if (open.own.get(&id)).is_some_and(|old| is_same(&old.text, &text)) {
                 return;
             }
-            // Without room in the queue, it is said when it is next looked at.
+            // If the queue is full, the next call fires it.
             if self.send(self.event(&id, AlertState::Firing, text.clone())) {
                 let counted_at = None;
                 self.begin(open, id, Entry { text, counted_at });
@@ -167,7 +168,7 @@ impl Alerts {
         (process.with_cause(self.cause.clone())).fire(kind, subject, text);
     }
 
-    /// A state ended, if it had begun.
+    /// Resolves an alert, if it is firing.
     pub(crate) fn resolve(
         &self,
         kind: AlertKind,
@@ -303,7 +304,7 @@ impl Alerts {
         }
     }
 
-    /// Answers whether there was room for it.
+    /// Returns whether the queue had room for it.
     fn send(&self, event: Event) -> bool {
         let taken = self.events.try_send(event).is_ok();
         if !taken {
@@ -319,7 +320,7 @@ pub(crate) fn has_same_words(one: &str, other: &str) -> bool {
     (one.split(' ').filter(is_word)).eq(other.split(' ').filter(is_word))
 }
 
-/// Something that is so, or happened once.
+/// Returns an event with a count of one.
 fn event(kind: AlertKind, state: AlertState, destination: Option<&str>, text: String) -> Event {
     Event {
         kind,

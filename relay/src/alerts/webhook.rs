@@ -13,7 +13,7 @@ use reqwest::{Client, Url};
 use crate::crypto::ensure_crypto_provider;
 use crate::limits;
 
-/// What the webhook understands.
+/// The format of a webhook's request body.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum WebhookFormat {
     /// The alert as a JSON object with the fields of [`Alert`].
@@ -33,21 +33,21 @@ pub struct WebhookSink {
     format: WebhookFormat,
 }
 
-/// Why a webhook was refused. The URL is left out: it may hold a secret.
+/// Why a webhook was rejected. The URL is left out, because it may hold a secret.
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidWebhook {
     /// Not a URL.
     #[error("use the webhook: its URL is invalid ({0})")]
     Url(String),
-    /// Not a web address.
+    /// The scheme is neither `http` nor `https`.
     #[error("use the webhook: its URL scheme is {0:?}, but must be http or https")]
     Scheme(String),
-    /// No TLS, or no client.
+    /// TLS or the HTTP client could not be set up.
     #[error("use the webhook: {0}")]
     Client(String),
 }
 
-/// The webhook answered, and did not take the alert.
+/// The webhook responded, but did not accept the alert.
 #[derive(Debug, thiserror::Error)]
 #[error("post the alert: the webhook returned {status}")]
 pub(super) struct NotTaken {
@@ -145,7 +145,7 @@ impl AlertSink for WebhookSink {
         let status = response.status();
         match status.is_success() {
             true => Ok(()),
-            // A redirect is not followed, so the alert has reached nobody.
+            // A redirect is not followed, so the alert was not delivered.
             false => Err(NotTaken {
                 status,
                 retry_after: retry_after(response.headers()),
@@ -155,7 +155,7 @@ impl AlertSink for WebhookSink {
     }
 }
 
-/// One line with a mark that shows in a channel.
+/// Returns one line, with a symbol that stands out in a channel.
 fn slack_text(alert: &Alert) -> String {
     let mark = match alert.state {
         AlertState::Firing => ":rotating_light:",
@@ -189,7 +189,7 @@ mod tests {
         }
     }
 
-    /// A server that hands on what it was sent, under a path that is the secret.
+    /// Starts a server that passes on each request body. Its path is the secret.
     async fn server() -> (String, mpsc::Receiver<serde_json::Value>) {
         let (sender, received) = mpsc::channel(4);
         let take = move |Json(body): Json<serde_json::Value>| async move {

@@ -41,7 +41,7 @@ pub async fn declare(
     };
     admin.declare(&wanted).await?;
     if let Err(rejected) = compare_logs(admin, brokers).await {
-        // A relay that does not run must not decide for those that do.
+        // A relay that fails to start must not change the destinations of running ones.
         admin.declare(&stored).await?;
         return Err(rejected.into());
     }

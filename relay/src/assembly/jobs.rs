@@ -1,8 +1,8 @@
 //! The one list of a store's periodic jobs.
 //!
 //! The only store of a daemon runs each job in a loop. A single run, and a store that is awake only
-//! now and then, run [`Rounds`]. Every match on [`Job`] is exhaustive, so a new job does not compile
-//! until each mode has decided on it.
+//! now and then, run [`Rounds`]. Every match on [`Job`] is exhaustive, so a new job does not
+//! compile until each mode has decided on it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

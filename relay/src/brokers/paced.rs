@@ -1,4 +1,4 @@
-//! A broker that is given no more than so many messages a second.
+//! A broker with a limit on its messages per second.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,22 +11,22 @@ use outbox_core::{
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
-/// A broker is always given the time to begin.
+/// The least time that a broker gets to begin a call.
 const SHORTEST: Duration = Duration::from_millis(100);
 
-/// Hands a broker its messages at a bounded [`Rate`], in order. What waits for its turn waits in the store.
+/// Passes messages to a broker in order, at a bounded [`Rate`]. The backlog waits in the store.
 pub struct Paced {
     broker: Arc<dyn Broker>,
     pacer: Arc<SharedPacer>,
 }
 
 impl Paced {
-    /// Everything that goes through the answer counts together.
+    /// Wraps `broker`. All calls through the result share `rate`.
     pub fn new(broker: Arc<dyn Broker>, rate: Rate) -> Self {
         Self::sharing(broker, Arc::new(SharedPacer::new(rate)))
     }
 
-    /// Everything that goes through `pacer` counts together.
+    /// Wraps `broker`. All brokers with the same `pacer` share its rate.
     pub(crate) fn sharing(broker: Arc<dyn Broker>, pacer: Arc<SharedPacer>) -> Self {
         Self { broker, pacer }
     }
@@ -83,7 +83,8 @@ impl Broker for Paced {
             stopped: None,
         };
         let mut waiting = batch.messages.as_slice();
-        // The first messages go however long they had to wait: none at all would look like an outage.
+        // The first messages are sent however long they waited, because an empty result would look
+        // like an outage.
         while !waiting.is_empty()
             && (answer.outcomes.is_empty() || began.elapsed() < batch.patience)
         {
@@ -100,7 +101,7 @@ impl Broker for Paced {
             losses.extend(response.losses);
             let answered = response.answer;
             if answered.outcomes.len() != turn.messages.len() {
-                // Whose they are is not known, so that none of them counts.
+                // The outcomes cannot be matched to their messages, so none of them counts.
                 let given = answered.outcomes.len();
                 let text = format!(
                     "the broker adapter returned {given} outcomes for {} messages",
@@ -112,7 +113,7 @@ impl Broker for Paced {
             answer.outcomes.extend(answered.outcomes);
             answer.stopped = answered.stopped;
             waiting = rest;
-            // Behind a message that was not sent none of its key may go, and only the relay knows the keys.
+            // An unsent message stops the later ones of its key, and only the relay knows the keys.
             let all_sent = |outcome: &Outcome| matches!(outcome, Outcome::Sent { .. });
             if !answer.outcomes.iter().all(all_sent) {
                 break;
@@ -141,7 +142,7 @@ mod tests {
     use super::*;
     use crate::delivery::testing::pending;
 
-    /// Takes everything but the message with this seq.
+    /// Accepts every message except the one with this seq.
     struct Taker {
         refuses: i64,
     }
@@ -213,7 +214,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn behind_a_message_that_was_not_sent_nothing_more_is_tried() {
         let answer = paced(100, 15).publish(&batch(50)).await;
-        // Ten at a time: the turn with the refused one ends, and no other begins.
+        // Ten at a time: the turn with the rejected message ends, and no other begins.
         assert_eq!(sent(&answer), 19);
         assert_eq!(answer.outcomes[20..], vec![Outcome::Untried; 30]);
     }

@@ -117,7 +117,8 @@ impl fmt::Debug for SharedBroker {
     }
 }
 
-/// Runs one check at a time. Most adapters connect for a check, and an outage makes every store ask.
+/// Runs one check at a time. Most adapters connect for a check, and an outage makes every store
+/// ask.
 #[derive(Default)]
 struct Checks {
     turn: tokio::sync::Mutex<()>,

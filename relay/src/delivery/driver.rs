@@ -130,7 +130,8 @@ impl Driver {
             self.advance(now, None)?;
             self.report_activity(now);
             self.resolve_earlier_alerts(now);
-            // Independent calls can continue into the next session, so a slow one delays no request.
+            // Independent calls can continue into the next session, so a slow one delays no
+            // request.
             let carries_on = |(ended, since): &(Ended, Instant)| {
                 matches!(ended, Ended::Changed)
                     && self.machine.is_divided()

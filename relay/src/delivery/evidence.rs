@@ -59,7 +59,7 @@ impl Evidence {
         self.passes_before = self.passes;
     }
 
-    /// Takes in an outcome, in the call's order. Returns whether it was a first attempt.
+    /// Records an outcome, in the call's order. Returns whether it was a first attempt.
     pub fn see(&mut self, message: &Pending, outcome: &Outcome) -> bool {
         let is_first = message.attempts == 0 && !self.suspects.contains_key(&message.seq);
         match outcome {
@@ -133,7 +133,7 @@ impl Evidence {
         std::mem::take(&mut self.suspects)
     }
 
-    /// Takes in a suspect that was [released](Self::release). Only later passes count against it.
+    /// Adds a suspect that was [released](Self::release). Only later passes count against it.
     pub fn adopt(&mut self, seq: Seq, suspect: Suspect) {
         let passes = self.passes;
         self.suspects.insert(seq, Suspect { passes, ..suspect });

@@ -16,7 +16,7 @@ pub(super) struct Job {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ticket {
     pub target: TargetId,
-    /// Its place among the jobs of all targets.
+    /// Its position among the jobs of all targets.
     pub serial: u64,
     pub stage: Stage,
     /// Most messages of its call, after it was part of a call that ended the connection.

@@ -1,14 +1,14 @@
 //! Which keys are blocked: a pure state machine, without store, broker or time.
 //!
-//! A key is in here while anything of it waits:
+//! A key is tracked while it has any of these:
 //!
 //! - *blockers*: rows that hold it up (`retrying`, or `dead` with `blocks_key`);
-//! - *parked* rows behind them, which go in order once there is no blocker left (draining);
-//! - a *marker* when there are too many of those: everything from a seq on is parked without a
-//!   row each, and re-read from the log later.
+//! - *parked* rows after them, which are sent in order once no blocker is left (draining);
+//! - a *marker* when there are too many of those: every message from a seq on is parked without a
+//!   row, and is later reread from the message table.
 //!
-//! A key that is not in here is free. The usual case is an empty map, and callers check that
-//! before they hash anything.
+//! Any other key is free. The map is usually empty, and callers check that before they hash
+//! anything.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Bound;
@@ -23,7 +23,7 @@ pub(crate) struct Keys {
     markers: HashMap<KeyRef, Marker>,
     /// Keys without a blocker: their parked messages may go.
     ready: BTreeSet<KeyRef>,
-    /// Where the last look for ready keys ended, so that all get their turn.
+    /// Where the last scan for ready keys ended, so that all get their turn.
     visited: Option<KeyRef>,
     /// Ready keys whose records are not written yet.
     snoozed: Vec<KeyRef>,
@@ -42,7 +42,7 @@ struct Rows {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Marker {
     from: Seq,
-    /// The highest seq that was parked so. Past it there is nothing to re-read.
+    /// The highest seq that the marker has parked. Nothing after it needs to be reread.
     absorbed: Seq,
 }
 
@@ -53,7 +53,7 @@ pub(crate) enum Park {
     Row,
     /// By a new marker that starts at it.
     NewMarker,
-    /// By the marker that is there.
+    /// By the existing marker.
     Absorbed,
 }
 
@@ -148,7 +148,7 @@ impl Keys {
         self.ready.remove(key);
     }
 
-    /// A blocker of `key` went away.
+    /// Removes a blocker of `key`.
     pub(crate) fn unblock(&mut self, key: &KeyRef) {
         if let Some(rows) = self.rows.get_mut(key) {
             rows.blockers = rows.blockers.saturating_sub(1);
@@ -156,8 +156,8 @@ impl Keys {
         self.refresh(key);
     }
 
-    /// Parks message `seq` of `key` at the end. Seqs come in growing order, but for `late` ones:
-    /// those never start a marker, which would cover rows that are already there.
+    /// Parks message `seq` of `key` at the end. Seqs ascend, except for `late` ones. Those never
+    /// start a marker, which would cover existing rows.
     pub(crate) fn park(&mut self, key: &KeyRef, seq: Seq, late: bool) -> Park {
         let rows = self.rows.entry(key.clone()).or_default();
         let park = match self.markers.get_mut(key) {
@@ -182,7 +182,7 @@ impl Keys {
         park
     }
 
-    /// A parked row of `key` went away: sent, dead, or discarded.
+    /// Removes a parked row of `key` that was sent, became dead, or was discarded.
     pub(crate) fn unpark(&mut self, key: &KeyRef) {
         if let Some(rows) = self.rows.get_mut(key) {
             rows.parked = rows.parked.saturating_sub(1);
@@ -198,8 +198,8 @@ impl Keys {
         self.refresh(key);
     }
 
-    /// Everything of `key` behind its marker is dealt with up to `through`. Answers the marker's
-    /// new start, or `None` when nothing is left behind it.
+    /// Advances the marker of `key` past `through`. Returns its new start, or `None` if it covers
+    /// no more messages.
     pub(crate) fn passed(&mut self, key: &KeyRef, through: Seq) -> Option<Seq> {
         let marker = self.markers.get_mut(key)?;
         marker.from = marker.from.max(through.saturating_add(1));
@@ -216,7 +216,7 @@ impl Keys {
         self.markers.get(key).map(|m| m.from)
     }
 
-    /// Whether the message is parked behind a marker, without a row.
+    /// Returns whether a marker parks the message, without a row.
     pub(crate) fn covers(&self, key: &KeyRef, seq: Seq) -> bool {
         self.marker(key).is_some_and(|from| seq >= from)
     }
@@ -357,7 +357,7 @@ mod tests {
         assert!(Keys::load(&[blocked], 9, false).has_ready());
     }
 
-    /// The obvious model: what waits of one key, message by message.
+    /// A naive model, which lists each waiting message of one key.
     #[derive(Default)]
     struct Naive {
         blockers: u32,

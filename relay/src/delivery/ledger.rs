@@ -12,7 +12,7 @@ use outbox_core::{DeliveryState, Exception, KeyRef, Pending, Seq, Settlement};
 /// Changes that are written together.
 #[derive(Debug, Default)]
 pub(super) struct Changes {
-    /// The last word about each delivery record. `None` deletes it.
+    /// The latest change of each delivery record. `None` deletes it.
     pub rows: BTreeMap<Seq, Option<Exception>>,
     pub markers: BTreeMap<KeyRef, Option<Seq>>,
     pub late: Vec<Seq>,
@@ -197,7 +197,7 @@ impl Ledger {
     }
 }
 
-/// A row for `message` in `state`, with what the message brings along.
+/// Returns a delivery record for `message` in `state`.
 pub(crate) fn row(message: &Pending, state: DeliveryState) -> Exception {
     Exception {
         seq: message.seq,

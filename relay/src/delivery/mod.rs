@@ -1,6 +1,7 @@
 //! Delivery of one destination. `docs/internals/delivery.md` has the rules.
 //!
-//! [`machine::Delivery`] makes every decision. It is synchronous, and takes the time as an argument.
+//! [`machine::Delivery`] decides what happens to each message. It is synchronous, and takes the
+//! time as an argument.
 //!
 //! Its fields are private to `machine`, and are made of these parts:
 //!
@@ -8,7 +9,8 @@
 //! - `target`, `window`, `evidence`, `streak`: what is known about one target.
 //! - `keys`: which keys are blocked; `ledger`: what the next settle writes.
 //!
-//! `driver` does the I/O through `io`, and `status` and `outage` derive what operators see.
+//! `driver` does the I/O through `io`, and decides when the store may be called and when a session
+//! ends. `status` and `outage` derive what operators see.
 
 pub(crate) mod context;
 mod driver;

@@ -41,7 +41,7 @@ impl Rejected {
 pub(super) struct Streak {
     since: Instant,
     failures: u32,
-    /// The target has said "not now", so its messages are not at fault.
+    /// The target has reported an outage, so its messages are not at fault.
     pub is_declared: bool,
     /// An earlier relay has held one of its messages for long.
     pub is_old: bool,

@@ -21,7 +21,7 @@ pub(super) enum State {
     Working,
     /// First attempts fail for an unknown cause. They continue at a bounded rate.
     Failing,
-    /// It has said "not now". One message probes it after each backoff.
+    /// It has reported an outage. One message probes it after each backoff.
     Held,
 }
 
@@ -168,7 +168,8 @@ pub(super) struct Table {
     /// Targets that have changed since they were reviewed.
     pub changed: BTreeSet<TargetId>,
     timers: BTreeSet<(Instant, TargetId)>,
-    /// Suspects from before the naming changed. Each joins its target when its message is next seen.
+    /// Suspects from before the naming changed. Each joins its target when its message is next
+    /// seen.
     pub unassigned: BTreeMap<Seq, Suspect>,
 }
 

@@ -1,6 +1,7 @@
-//! Watches how far consumers are: what was sent long ago, and is not applied, somebody must be told.
+//! Watches the lag of consumers, and alerts on messages that were sent long ago and are not
+//! applied.
 //!
-//! One relay does so for all: a consumer's database need not hear from each of them.
+//! Only one relay does this, to spare the consumers' databases.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,13 +31,13 @@ const OTHERS: &str = "others";
 pub(crate) struct Watcher {
     /// The consumers whose gauges are set.
     shown: BTreeSet<String>,
-    /// Consumers of which an alert tells by name.
+    /// Consumers that have an alert of their own.
     named: BTreeSet<String>,
     alerts: Alerts,
     health: Health,
 }
 
-/// One inbox, and what it said last.
+/// One inbox, and its last response.
 struct Inbox {
     watching: Watching,
     standings: Vec<ConsumerStatus>,
@@ -44,11 +45,11 @@ struct Inbox {
     /// The last request for `troubled` failed, and that was logged.
     is_health_unknown: bool,
     answered: Instant,
-    /// Why it did not answer when it was asked last.
+    /// Why its last read failed.
     problem: Option<String>,
 }
 
-/// What one inbox says of a consumer.
+/// The state of a consumer in one inbox.
 struct Seen {
     status: ConsumerStatus,
     /// For the gauges.
@@ -69,7 +70,7 @@ impl Watcher {
         }
     }
 
-    /// Looks now and then, until `stop`: what is in progress is dropped then, which only reads.
+    /// Checks periodically until `stop`. A round that is dropped then has only read.
     pub(crate) async fn run(
         mut self,
         watching: Vec<Watching>,
@@ -82,7 +83,7 @@ impl Watcher {
                 if quiet.is_over(&self.health) {
                     self.look(&mut inboxes).await;
                 }
-                // Whether it falls to this relay shows with its beats.
+                // Each heartbeat can change whether this relay is responsible.
                 let next = match self.health.speaks() {
                     true => limits::SURVEY_INTERVAL,
                     false => limits::BEAT_INTERVAL_MAX,
@@ -224,7 +225,7 @@ impl Inbox {
         }
     }
 
-    /// What is not answered stays as it was.
+    /// Reads the inbox. After a failure, the previous values stay.
     async fn ask(&mut self) {
         let asked = self.watching.consumers.standings();
         let asked = tokio::time::timeout(limits::STORE_CALL_MAX, asked).await;
@@ -236,7 +237,7 @@ impl Inbox {
             Ok(Err(error)) => error,
             Err(_) => "read consumer progress from an inbox: timed out".to_owned(),
         };
-        // It is told once, and not every few seconds.
+        // The failure is logged once, not every few seconds.
         if self.problem.is_none() {
             tracing::warn!(
                 target: logger::CONSUMERS,
@@ -269,7 +270,7 @@ impl Inbox {
         }
     }
 
-    /// Why nothing at all is known of it, when that has been so for long.
+    /// Returns an alert text if no consumer of the inbox is known, and reads have failed for long.
     fn unknown(&self) -> Option<String> {
         let problem = self
             .problem
@@ -285,7 +286,7 @@ impl Inbox {
         })
     }
 
-    /// Of an inbox that cannot be reached nobody knows more than before.
+    /// Returns its consumers. An unreachable inbox keeps their last known state.
     fn seen(&self) -> impl Iterator<Item = Seen> {
         let since = self.answered.elapsed().as_secs();
         // A consumer that crashes before its first fetch has never reported.
@@ -375,7 +376,7 @@ fn lateness(status: &ConsumerStatus, problem: Option<&str>) -> (&'static str, St
     }
 }
 
-/// A length of time, in words.
+/// Formats a duration in words.
 fn told(seconds: u64) -> String {
     match seconds {
         0..120 => format!("{seconds} s"),

@@ -1,4 +1,4 @@
-//! Keeps the store's house: partitions ahead, retention, rotation.
+//! The store's maintenance: creating partitions ahead, retention and rotation.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,8 +15,8 @@ use crate::options::{MaintenanceOptions, RelayOptions};
 use crate::runtime::timeout::bounded_by;
 use crate::{limits, logger};
 
-/// One relay's rounds. Every relay does them: a round is safe anywhere, and finds nothing to do
-/// after another's.
+/// Runs one relay's rounds. Every relay runs them: a round is always safe, and finds nothing to do
+/// after another relay's.
 pub(crate) struct Housekeeper {
     options: MaintenanceOptions,
     max_bytes: Option<u64>,
@@ -49,8 +49,8 @@ impl Housekeeper {
         })
     }
 
-    /// Rounds until `stop`; the one in progress is dropped then, which any store survives as it
-    /// survives a crash.
+    /// Runs rounds until `stop`. The one in progress is then dropped, which a store survives like a
+    /// crash.
     pub(crate) async fn run(
         mut self,
         store: Arc<dyn Store>,
@@ -94,7 +94,7 @@ impl Housekeeper {
         Some(schedule.next_after(now).unwrap_or(never))
     }
 
-    /// Answers whether nothing is left that may be removed now.
+    /// Runs one round. Returns whether nothing is left that may be removed now.
     async fn round(&mut self, store: &dyn Store, clock: &dyn Clock) -> bool {
         let now = clock.now();
         let removes = self.removes_at.is_none_or(|at| at <= now);
@@ -127,7 +127,7 @@ impl Housekeeper {
             }
         };
         metrics::counter!(telemetry::MAINTENANCE, "result" => result).increment(1);
-        // What one round leaves undone is the next one's, not that of the next scheduled time.
+        // The next round continues unfinished work, without waiting for the schedule.
         if whole && removes {
             self.removes_at = self.next_removal(now);
         }

@@ -270,7 +270,8 @@ fn age(tally: &Tally) -> Duration {
     Duration::try_from_secs_f64(seconds).unwrap_or_default()
 }
 
-/// Returns the text that resolves an alert about waiting messages, if `tally` shows that it is over.
+/// Returns the text that resolves an alert about waiting messages, if `tally` shows that it is
+/// over.
 fn backlog_end(id: &Identity, tally: &Tally, lag_after: Option<Duration>) -> Option<String> {
     let name = &tally.destination;
     match id.kind {
@@ -289,8 +290,8 @@ fn is_held(id: &Identity) -> bool {
     id.cause().starts_with("held:")
 }
 
-/// Returns the text that resolves an alert for events, if they are over. `quiet_for` is the time from
-/// the last event until the store was read.
+/// Returns the text that resolves an alert for events, if they are over. `quiet_for` is the time
+/// from the last event until the store was read.
 fn events_end(
     id: &Identity,
     quiet_for: Duration,

@@ -1,4 +1,4 @@
-//! Which rounds are left out while nothing happens, so that a store may sleep.
+//! Skips rounds while nothing is sent, so that a database can sleep.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use crate::monitoring::health::Health;
 
-/// Rounds that look into the store.
+/// Paces rounds that read the store.
 #[derive(Debug)]
 pub(crate) struct Quiet {
     idle: Duration,
@@ -15,7 +15,7 @@ pub(crate) struct Quiet {
 }
 
 impl Quiet {
-    /// `idle`: rounds are no rarer than this.
+    /// `idle` is the longest time between two rounds.
     pub(crate) fn new(idle: Duration) -> Self {
         Self { idle, last: None }
     }

@@ -1,4 +1,5 @@
-//! Has ledgers compared on a schedule, by the relay that leads the destination, and tells what is missing.
+//! Runs scheduled reconciliations in the relay that leads the destination, and alerts on missing
+//! messages.
 
 mod overdue;
 
@@ -18,14 +19,14 @@ use crate::monitoring::telemetry;
 use crate::options::Reconciling;
 pub(crate) use overdue::Overdue;
 
-/// How often the clock is looked at: it may be set, or have stood still with the machine.
+/// How often the clock is read. It may be changed, or the machine may have been suspended.
 const LOOK: Duration = Duration::from_secs(20);
 
 /// The causes of its alerts. A run that fails does not hide what an earlier one found.
 const FOUND: &str = "reconciliation";
 const FAILED: &str = "reconciliation_failed";
 
-/// Keeps one schedule.
+/// Runs the comparisons of one schedule.
 pub(crate) struct Auditor {
     of: Reconciling,
     clock: Arc<dyn Clock>,
@@ -43,7 +44,8 @@ impl Auditor {
         }
     }
 
-    /// Compares at each time of the schedule until `stop`. A time that comes while it compares is left out.
+    /// Compares at each time of the schedule until `stop`. A time that passes during a comparison
+    /// is skipped.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
         let mut next = self.of.schedule.next_after(self.clock.now());
         while let Some(due) = next {
@@ -54,7 +56,7 @@ impl Auditor {
                     tokio::time::sleep(left.min(LOOK)).await;
                     self.show();
                 }
-                // Another relay compares what it leads, and tells of it.
+                // Each relay compares and reports only the destinations that it leads.
                 if self.health.leads(&self.of.destination) {
                     self.findings.report(self.of.reconciler.run().await);
                     self.show();
@@ -70,7 +72,7 @@ impl Auditor {
         }
     }
 
-    /// Nobody but the leader shows what was found: the others would add another truth.
+    /// Only the leader exports the result, so that the gauges of several relays do not conflict.
     fn show(&self) {
         self.findings.show(self.health.leads(&self.of.destination));
     }

@@ -1,4 +1,4 @@
-//! Gauges that only the store can tell: what waits at each destination, how old it is, what is dead.
+//! Gauges that are read from the store: each destination's backlog, its age, and its dead messages.
 
 use std::collections::BTreeSet;
 
@@ -9,8 +9,9 @@ use crate::monitoring::telemetry;
 use crate::runtime::timeout::bounded_by;
 use crate::{limits, logger};
 
-/// Sets the gauges of what is led here, and of what nobody leads: a paused destination has a backlog too, and
-/// nobody else would tell. What another relay leads is its to show, and 0 here.
+/// Sets the gauges of the destinations that this relay leads, and of those without a leader. A
+/// paused destination has a backlog too, which no other relay would report. The gauges of another
+/// relay's destinations are 0 here.
 ///
 /// Returns the tallies of all destinations, or `None` if the store could not be read.
 pub(crate) async fn look(

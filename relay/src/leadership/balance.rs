@@ -1,4 +1,4 @@
-//! Who leads what: a pure function of the board and of who is alive.
+//! Which relay leads which destination: a pure function of the leases and the live relays.
 //!
 //! Every relay computes it for itself from the same board, without talking to the others. Claims
 //! are compare-and-swap, so that a race costs a round and never a double lead.
@@ -12,37 +12,36 @@ use outbox_core::{Lease, LeaseRow};
 pub(crate) struct View<'a> {
     /// This relay.
     pub me: &'a str,
-    /// Relays that beat, this one included.
+    /// The live relays, including this one.
     pub live: &'a BTreeSet<String>,
     /// Every lease of the store.
     pub leases: &'a [LeaseRow],
     /// Destinations this relay has a broker for and is willing to lead now.
     pub serves: &'a dyn Fn(&str) -> bool,
-    /// Destinations this relay leads (or is about to), but for those it is leaving.
+    /// Destinations that this relay leads or is about to lead, except those that it is leaving.
     pub led: &'a BTreeSet<String>,
     /// Destinations this relay is about to hand over.
     pub leaving: &'a BTreeSet<String>,
-    /// Destinations that lay free although somebody had room: nobody else wants them, so that
-    /// shares do not count there.
+    /// Destinations that stayed unclaimed although a relay had room. This relay may take them
+    /// beyond its share.
     pub unwanted: &'a BTreeSet<String>,
 }
 
-/// What to do about it.
+/// The leases to claim and to release.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Plan {
     /// Leases to claim, as they were seen.
     pub take: Vec<LeaseRow>,
     /// Destinations to hand over.
     pub release: Vec<String>,
-    /// Leases that name this relay, although it neither leads nor takes them. Nobody else would take
-    /// them while it lives.
+    /// Leases that name this relay, although it neither leads nor takes them. No other relay would
+    /// take them while it lives.
     pub orphaned: Vec<Lease>,
 }
 
-/// Shares the destinations evenly: with `d` destinations and `n` live relays everybody leads
-/// `d / n`, and `d % n` of them one more: those that lead the most already, so that a lease moves
-/// only where that makes the shares more even. A relay that comes, or comes back, takes nothing
-/// from one that leads no more than its share.
+/// Divides the destinations evenly. With `d` destinations and `n` live relays, each leads `d / n`.
+/// The `d % n` relays that already lead the most get one more, so a lease moves only if that evens
+/// out the shares. A relay that joins takes nothing from one that is within its share.
 pub(crate) fn balance(view: &View<'_>) -> Plan {
     let mut plan = Plan::default();
     let mut shared = Vec::new();
@@ -92,14 +91,15 @@ fn share(view: &View<'_>, shared: &[&LeaseRow], plan: &mut Plan) {
         let wanted = quota - mine.len();
         plan.take.extend(free.take(wanted).map(|l| (*l).clone()));
     } else if mine.len() > quota {
-        // Only as many as somebody has room for, or they would lie idle.
+        // Releases only as many as other relays have room for, or they would have no leader.
         let excess = (mine.len() - quota).min(shares.room_elsewhere(view));
         let handed = mine.iter().rev().take(excess);
         plan.release.extend(handed.map(|l| l.destination.clone()));
     }
 }
 
-/// Nobody holds it, or nobody alive does, or I do without leading it (I restarted my session).
+/// Returns whether no live relay holds the lease, or this one does without leading it, after a
+/// restarted session.
 fn is_free(lease: &LeaseRow, view: &View<'_>) -> bool {
     if view.leaving.contains(&lease.destination) {
         return false;
@@ -114,7 +114,7 @@ fn is_free(lease: &LeaseRow, view: &View<'_>) -> bool {
 struct Shares<'a> {
     /// By what they hold, most first, and then by name.
     relays: Vec<(usize, &'a str)>,
-    /// Leases that lie free or soon will.
+    /// Leases that are free, or soon will be.
     free: usize,
     destinations: usize,
 }
@@ -126,7 +126,7 @@ impl<'a> Shares<'a> {
         for lease in shared {
             let holder = match lease.owner.as_deref() {
                 _ if view.leaving.contains(&lease.destination) => None,
-                // Before the board shows what was claimed a moment ago.
+                // The board may not show a recent claim yet.
                 _ if view.led.contains(&lease.destination) => Some(view.me),
                 owner => owner,
             };
@@ -154,7 +154,8 @@ impl<'a> Shares<'a> {
         self.destinations / relays + usize::from(extra)
     }
 
-    /// How many leases the other live relays are short of, less those that lie free or soon will.
+    /// Returns how many leases the other live relays lack, minus those that are or will soon be
+    /// free.
     fn room_elsewhere(&self, view: &View<'_>) -> usize {
         let others = self.relays.iter().filter(|(_, name)| *name != view.me);
         let short = others.map(|(has, name)| self.quota(name).saturating_sub(*has));
@@ -194,7 +195,7 @@ mod tests {
         })
     }
 
-    /// Applies everybody's plan one after the other, each seeing the board as the round began.
+    /// Applies each relay's plan in turn. All of them see the board from the start of the round.
     fn round(live: &BTreeSet<String>, leases: &mut [LeaseRow]) -> usize {
         let seen = leases.to_vec();
         let mut changes = 0;

@@ -1,4 +1,4 @@
-//! The heart of a relay.
+//! Sends a relay's heartbeats.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -15,13 +15,14 @@ use crate::options::RelayOptions;
 use crate::runtime::clock::StoreClock;
 use crate::runtime::timeout::bounded_by;
 
-/// A beat, as sent at a time of the boot clock.
+/// The result of a heartbeat, and the time of the boot clock at which it was sent.
 pub(crate) struct Beaten {
     pub sent: Duration,
     pub board: Result<Board, StoreError>,
 }
 
-/// Beats until it is dropped, each call bounded by the TTL: a later answer is worth nothing.
+/// Sends heartbeats until it is dropped. Each times out after the TTL, because a later response is
+/// useless.
 pub(crate) async fn beat(
     store: Arc<dyn Store>,
     options: Arc<RelayOptions>,

@@ -7,17 +7,17 @@ use outbox_core::{Board, LeaseRow};
 
 use crate::limits;
 
-/// Judges who is alive. A relay is dead when its beat has not changed for the TTL on *this*
-/// observer's clock; timestamps of other machines are never compared.
+/// Decides which relays are alive. A relay is dead when its heartbeat has not changed for the TTL
+/// on *this* observer's clock. Timestamps of other machines are never compared.
 #[derive(Debug, Default)]
 pub(crate) struct Observer {
     /// Each relay's heartbeat, and the newest epoch of its leases. A relay that leaves and returns
     /// repeats its heartbeats, but no epoch.
     beats: BTreeMap<String, Seen<(i64, i64)>>,
-    /// Free leases by destination and epoch: since when they lie there.
+    /// The epoch of each free lease, and since when it has been free.
     free: BTreeMap<String, Seen<i64>>,
     unwanted: BTreeSet<String>,
-    /// Leases that other relays hold, by destination and epoch: since when.
+    /// The epoch of each lease that another relay holds, and since when it has held it.
     elsewhere: BTreeMap<String, Seen<i64>>,
     live: BTreeSet<String>,
 }
@@ -30,7 +30,7 @@ struct Seen<T> {
 }
 
 impl Observer {
-    /// Takes a board in that was read at `now`.
+    /// Applies a board that was read at `now`.
     pub(crate) fn see(&mut self, board: &Board, me: &str, now: Duration, ttl: Duration) {
         self.see_beats(board, now);
         let live: BTreeSet<String> = self
@@ -41,7 +41,7 @@ impl Observer {
             .chain([me.to_owned()])
             .collect();
         if live != self.live {
-            // Somebody new may want what nobody wanted.
+            // A new relay may claim the destinations that the others left.
             self.unwanted.clear();
             self.free.clear();
             self.live = live;
@@ -50,19 +50,20 @@ impl Observer {
         self.see_elsewhere(&board.leases, me, now);
     }
 
-    /// Relays that beat.
+    /// Returns the live relays.
     pub(crate) fn live(&self) -> &BTreeSet<String> {
         &self.live
     }
 
-    /// Destinations that lay free from one beat to the next although somebody should have taken
-    /// them: because it just left, or has no broker for them. Shares do not count there.
+    /// Returns the destinations that stayed free from one heartbeat to the next. The relay that
+    /// should have taken them has just left, or has no broker for them. Shares do not apply to
+    /// them.
     pub(crate) fn unwanted(&self) -> &BTreeSet<String> {
         &self.unwanted
     }
 
-    /// Whether another relay leads a destination, and for longer than it would hold the lease of one that needs a
-    /// person: of that each relay tells that has tried.
+    /// Returns whether another relay has held the lease for longer than it would if the destination
+    /// needed an operator. Every relay that has tried such a destination alerts on it.
     pub(crate) fn runs_elsewhere(&self, lease: &LeaseRow, now: Duration) -> bool {
         let seen = self.elsewhere.get(&lease.destination);
         seen.is_some_and(|seen| now.saturating_sub(seen.since) >= limits::STOPPED_RETRY)
@@ -74,7 +75,8 @@ impl Observer {
             beats.map(|b| (b.instance.clone(), (b.beat, 0))).collect();
         for lease in &board.leases {
             if let Some(owner) = lease.owner.clone() {
-                // An owner whose beat was tidied away counts from when that was first seen.
+                // If an owner's heartbeat row was deleted, its TTL counts from when that was first
+                // seen.
                 let (_, epoch) = current.entry(owner).or_insert((i64::MIN, 0));
                 *epoch = lease.epoch.max(*epoch);
             }
@@ -99,7 +101,7 @@ impl Observer {
             .retain(|destination, _| free.contains_key(destination));
         for (destination, epoch) in free {
             let since = renew(&mut self.free, destination.clone(), epoch, now);
-            // Everybody has beaten in between, and could have taken it.
+            // Every relay has sent a heartbeat since, and could have claimed it.
             if now.saturating_sub(since) >= ttl / limits::UNWANTED_DIVISOR {
                 self.unwanted.insert(destination);
             }

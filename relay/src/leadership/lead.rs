@@ -17,7 +17,7 @@ use crate::{limits, logger};
 /// The cause of the `losses` alert for a destination whose log directory was replaced.
 pub(crate) const REPLACED_LOG: &str = "replaced_log";
 
-/// What is told of a destination by the relay that leads it.
+/// The kinds of alert that a destination's leader fires.
 pub(crate) const TOLD_BY_LEADS: [AlertKind; 5] = [
     AlertKind::Outage,
     AlertKind::Lag,
@@ -31,11 +31,11 @@ pub(crate) const TOLD_BY_LEADS: [AlertKind; 5] = [
 pub(crate) enum LeadEnd {
     /// It was asked to, and has handed over.
     HandedOver,
-    /// Somebody else leads now, or might.
+    /// Another relay leads now, or might.
     Lost,
     /// It made no progress, and lets another relay try.
     Stalled,
-    /// It cannot go on without a person.
+    /// It cannot continue without an operator.
     NeedsPerson,
 }
 
@@ -75,7 +75,7 @@ pub(crate) struct Leader {
 }
 
 impl Leader {
-    /// Claims the lease as it was `seen`, leads, and gives it back.
+    /// Claims the lease as it was `seen`, leads, and releases it.
     pub(crate) async fn lead(mut self, seen: LeaseRow, claims: Claims) -> LeadEnd {
         let lease = match self.claim(&seen).await {
             Ok(lease) => lease,
@@ -217,14 +217,14 @@ impl Leader {
             if let Some(end) = self.judge(&error) {
                 return end;
             }
-            // What waits for a person is told of already.
+            // A destination that waits for an operator has an alert already.
             if refused.is_none() {
                 self.context.session_failed(&error);
                 if self.context.store_has_stalled() && !self.context.deadline.is_over() {
                     return LeadEnd::Stalled;
                 }
             }
-            // A session that lasted is not part of a row of failures.
+            // A session that lasted resets the count of consecutive failures.
             if began.elapsed() > self.context.options.outage_backoff.max {
                 failures = 0;
             }
@@ -233,8 +233,8 @@ impl Leader {
         }
     }
 
-    /// `refused` is the history of the store that the broker does not take: the lease is held, and
-    /// nothing is sent, until `outbox adopt` has begun another one.
+    /// `refused` is the store's history that the broker rejects. The relay holds the lease and
+    /// sends nothing until `outbox adopt` begins a new history.
     async fn session(
         &self,
         lease: &Lease,
@@ -272,7 +272,7 @@ impl Leader {
         Ok(ended)
     }
 
-    /// `None`: it is worth another session.
+    /// Returns `None` if another session may succeed.
     fn judge(&self, error: &StoreError) -> Option<LeadEnd> {
         let name = &self.context.name;
         tracing::warn!(
@@ -291,7 +291,7 @@ impl Leader {
         Some(LeadEnd::NeedsPerson)
     }
 
-    /// Says that the destination needs a person. `error` completes "failed to".
+    /// Reports that the destination needs an operator. `error` completes "failed to".
     fn stopped(&self, error: &dyn std::error::Error) {
         let text = error.to_string();
         self.context.activity.stop(text.clone());
@@ -305,7 +305,7 @@ impl Leader {
     }
 
     async fn wait(&self, delay: Duration) {
-        // All arms are timers or tokens: dropping them loses nothing, and the loop looks again.
+        // All arms are timers or tokens, so they are cancel-safe, and the loop checks again.
         tokio::select! {
             biased;
             () = tokio::time::sleep(delay) => {}
@@ -314,7 +314,7 @@ impl Leader {
         }
     }
 
-    /// Another relay may take it at once. A lease that was lost is not touched by this.
+    /// Releases the lease, so that another relay can claim it at once. A lost lease is not changed.
     async fn give_back(&self, lease: &Lease, end: LeadEnd) {
         let options = &self.context.options;
         // A lost lease often means a silent store. Waiting for it would delay the next claim.

@@ -1,7 +1,8 @@
 //! Which relay delivers which destination of a store.
 //!
-//! - `supervisor` sends heartbeats (`beat`, `report`), watches the other relays (`board`), and takes
-//!   its share of the destinations (`balance`). `undeclared` alerts on those that the store lacks.
+//! - `supervisor` sends heartbeats (`heartbeat`, `report`), watches the other relays (`board`), and
+//!   takes its share of the destinations (`balance`). `undeclared` alerts on those that the store
+//!   lacks.
 //! - `lead` holds one lease, and runs `delivery` under it.
 //! - `store_relay` is a supervisor's input, and `scope` is where it reports.
 

@@ -1,4 +1,5 @@
-//! What this relay says of itself in the store, beside its beat: `outbox status` shows it from any machine.
+//! The status that this relay writes to the store beside its heartbeat. `outbox status` shows it
+//! from any machine.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ pub(crate) struct Reporter {
     told: Option<(RelayReport, Vec<FiringAlert>)>,
     /// This relay's last heartbeat. A lower one means that the store has lost its row.
     beat: Option<i64>,
-    /// What each destination had sent when it was last looked at.
+    /// How many messages each destination had sent at the last sample.
     sent: BTreeMap<String, u64>,
     looked: Instant,
 }
@@ -46,7 +47,8 @@ impl Reporter {
         }
     }
 
-    /// After each beat. A report that fails is written with the next one; it must not hold the beats up.
+    /// Runs after each heartbeat. A failed report is retried after the next one, and must not delay
+    /// heartbeats.
     pub(crate) async fn beaten(&mut self, beat: Option<i64>) {
         if beat <= std::mem::replace(&mut self.beat, beat) {
             self.told = None;
@@ -81,7 +83,7 @@ impl Reporter {
             let rate = (sent - before.unwrap_or(0)) as f64 / seconds;
             let report = LeadReport {
                 state: state.clone(),
-                // A tenth is as much as anybody reads, and equal reports are not written again.
+                // One decimal is enough, and an unchanged report is not written again.
                 sent_per_second: (rate * 10.0).round() / 10.0,
             };
             (name.clone(), report)

@@ -1,4 +1,4 @@
-//! The supervisor: beats, and decides which destinations this relay leads.
+//! The supervisor sends heartbeats, and decides which destinations this relay leads.
 
 mod leases;
 
@@ -60,7 +60,7 @@ pub(crate) struct Supervisor<'a> {
     /// Until then, a lease that this relay lacks may belong to a dead relay.
     takeover_until: Instant,
     undeclared: Undeclared,
-    /// Gives back orphaned leases.
+    /// Releases orphaned leases.
     releasing: Option<AbortOnDropHandle<()>>,
     beaten_at: Instant,
     stop: CancellationToken,
@@ -92,8 +92,8 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// Runs until `shutdown`. With `is_over` it also ends when that says so, or when the store is
-    /// unavailable. Calls in progress then finish, however long they take.
+    /// Runs until `shutdown`. With `is_over`, it also ends when that returns true, or when the
+    /// store is unavailable. Calls in progress then finish, however long they take.
     pub async fn supervise(
         &mut self,
         shutdown: &CancellationToken,
@@ -214,7 +214,7 @@ impl<'a> Supervisor<'a> {
         self.brokers = brokers;
     }
 
-    /// Beats no more, and says so.
+    /// Records in the store that this relay has left.
     async fn leave(&self) {
         let options = &self.relay.options;
         let leave = self.relay.store.leave(&options.instance);

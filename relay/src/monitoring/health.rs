@@ -1,11 +1,11 @@
-//! What `/livez` and `/readyz` answer.
+//! The state behind `/livez` and `/readyz`.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// How one led destination does.
+/// The state of a destination that this relay leads.
 pub(crate) use outbox_core::LeadState as Led;
 use outbox_core::{Clock, ConsumerStatus};
 use serde::Serialize;
@@ -13,20 +13,20 @@ use serde::Serialize;
 use crate::monitoring::http::Monitored;
 use crate::runtime::bell::Bell;
 
-/// Shared by everything that knows how it goes. Cheap to clone.
+/// The relay's health, which all its parts update. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Health(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// When the supervisor's loop last turned, on the boot clock.
+    /// When the supervisor's loop last ran, on the boot clock.
     turned: Option<Duration>,
-    /// When a beat last came through.
+    /// When a heartbeat last succeeded.
     beat: Option<Duration>,
     led: BTreeMap<String, Led>,
     /// Messages that each lead has sent.
     sent: BTreeMap<String, Arc<AtomicU64>>,
-    /// Of all relays that live, this one is the first by name.
+    /// This relay is the first of the live relays by name.
     speaks: bool,
     /// Another relay is alive.
     has_peers: bool,
@@ -37,7 +37,7 @@ struct State {
 pub(crate) struct Watched {
     pub health: Health,
     pub clock: Arc<dyn Clock>,
-    /// Silence of the store, or of the loop, after which the answer is no.
+    /// The checks fail when the store or the loop has been silent for this long.
     pub patience: Duration,
     pub bell: Bell,
 }
@@ -47,7 +47,7 @@ impl Monitored for Watched {
         self.health.live(self.clock.boot(), self.patience)
     }
 
-    /// The store answers, and every destination led here can be sent to.
+    /// Ready if the store responds, and every destination led here can deliver.
     fn readiness(&self) -> (bool, serde_json::Value) {
         let answer = self.health.readiness(self.clock.boot(), self.patience);
         (answer.ready, serde_json::json!(answer))
@@ -59,12 +59,12 @@ impl Monitored for Watched {
     }
 }
 
-/// The answer of `/readyz`.
+/// The response of `/readyz`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Readiness {
     /// Whether everything this relay leads can be sent.
     pub ready: bool,
-    /// Whether the store answered lately.
+    /// Whether the store has responded recently.
     pub store: bool,
     /// Destinations that this relay leads or that stopped here.
     pub destinations: BTreeMap<String, Led>,
@@ -89,7 +89,7 @@ impl Health {
         state.sent.remove(destination);
     }
 
-    /// A lead begins, and counts what it sends in `total`.
+    /// Registers a new lead, which counts its sent messages in `total`.
     pub(crate) fn counts(&self, destination: &str, total: Arc<AtomicU64>) {
         self.lock().sent.insert(destination.to_owned(), total);
     }
@@ -113,7 +113,7 @@ impl Health {
         self.lock().led.contains_key(destination)
     }
 
-    /// How many messages this relay has sent, of what it leads.
+    /// Returns how many messages this relay's current leads have sent.
     pub(crate) fn sent(&self) -> u64 {
         let state = self.lock();
         state.sent.values().map(|n| n.load(Ordering::Relaxed)).sum()
@@ -123,7 +123,7 @@ impl Health {
         self.lock().speaks = speaks;
     }
 
-    /// Whether this relay does what one of them is enough for.
+    /// Returns whether this relay runs the jobs that only one relay needs to run.
     pub(crate) fn speaks(&self) -> bool {
         self.lock().speaks
     }
@@ -145,7 +145,7 @@ impl Health {
         }
     }
 
-    /// How far the consumers are that this relay watches.
+    /// Records the lag of the consumers that this relay watches.
     pub(crate) fn consumers(&self, found: Vec<ConsumerStatus>) {
         self.lock().consumers = found;
     }
@@ -154,12 +154,12 @@ impl Health {
         self.lock().consumers.clone()
     }
 
-    /// Whether a beat came through within `time`.
+    /// Returns whether a heartbeat has succeeded within `time`.
     pub(crate) fn hears(&self, now: Duration, time: Duration) -> bool {
         within(self.lock().beat, now, time)
     }
 
-    /// Whether the supervisor's loop turned within `ttl`.
+    /// Returns whether the supervisor's loop has run within `ttl`.
     pub(crate) fn live(&self, now: Duration, ttl: Duration) -> bool {
         within(self.lock().turned, now, ttl)
     }

@@ -1,4 +1,5 @@
-//! `/livez`, `/readyz`, `/metrics` and `/ring`, of the relay and of any other daemon of the project.
+//! `/livez`, `/readyz`, `/metrics` and `/ring`, of the relay and of any other daemon of the
+//! project.
 
 mod bounded;
 
@@ -31,18 +32,19 @@ const SECONDS: [f64; 15] = [
 /// Buckets of batch sizes.
 const MESSAGES: [f64; 8] = [1.0, 4.0, 16.0, 64.0, 256.0, 1_024.0, 4_096.0, 8_192.0];
 
-/// How often the recorder tidies its histograms up, without which they grow.
+/// How often the recorder drains its histograms, which would otherwise grow.
 const UPKEEP: Duration = Duration::from_secs(5);
 
-/// Who is asked by `/livez` and `/readyz`.
+/// A process whose state `/livez` and `/readyz` report.
 pub trait Monitored: Send + Sync + 'static {
-    /// Whether the process turns its loop: restarting it would help nothing while it does.
+    /// Returns whether the process's main loop runs. While it does, a restart would not help.
     fn is_live(&self) -> bool;
 
-    /// Whether it can do its work, and what there is to be said about it.
+    /// Returns whether it can do its work, and the details as JSON.
     fn readiness(&self) -> (bool, Value);
 
-    /// Somebody says that there is something to do. Answers whether this process listens to that.
+    /// Handles a wake-up notification from `POST /ring`. Returns whether this process supports
+    /// those.
     fn ring(&self) -> bool {
         false
     }
@@ -78,7 +80,8 @@ impl HttpServer {
     /// Binds the port, and installs the recorder of metrics if none is there.
     ///
     /// # Errors
-    /// When the port cannot be had, or is reachable from outside and nobody said it may be.
+    /// If the port cannot be bound, or the address is not a loopback address and `allow_remote` is
+    /// not set.
     pub async fn bind(
         options: &HttpOptions,
         monitored: Arc<dyn Monitored>,
@@ -98,7 +101,7 @@ impl HttpServer {
         })
     }
 
-    /// Serves until `stop`, and finishes the answers in progress.
+    /// Serves until `stop`, and finishes the responses in progress.
     pub async fn run(self, stop: CancellationToken) {
         let app = router(self.monitored, self.metrics.clone());
         let listener = BoundedListener::new(self.listener, HTTP_CONNECTIONS_MAX);

@@ -1,4 +1,4 @@
-//! What a relay shows of itself.
+//! A relay's metrics and health.
 //!
 //! - `telemetry`, `gauges`: its metrics; `health`: its liveness and readiness; `http` serves them.
 //! - `situation`: whether a store has anything left to do.

@@ -22,7 +22,8 @@ pub(crate) struct Activity(Mutex<Reached>);
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reached {
     pub phase: Phase,
-    /// Everything that was committed and due when the first lead began is sent or has a delivery record.
+    /// Everything that was committed and due when the first lead began is sent or has a delivery
+    /// record.
     pub has_caught_up: bool,
     /// Why the destination needs an operator.
     pub stopped: Option<String>,

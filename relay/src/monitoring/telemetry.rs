@@ -1,5 +1,4 @@
-//! Every metric of the relay. `docs/reference/telemetry.md` is the same table for people, and a test keeps
-//! the two together.
+//! Every metric of the relay. A test compares this table with `docs/reference/telemetry.md`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -108,7 +107,7 @@ metrics_table! {
 /// Gauges that are 1 unless a count is an estimate.
 pub(crate) const EXACTNESS: [&str; 2] = [BACKLOG_EXACT, DEAD_EXACT];
 
-/// Tells the recorder what each metric means. Harmless to repeat.
+/// Registers the description of each metric. Harmless to repeat.
 pub(crate) fn describe() {
     for metric in METRICS {
         let unit = if metric.name.ends_with("_seconds") {
@@ -124,7 +123,8 @@ pub(crate) fn describe() {
     }
 }
 
-/// Exports the counters at 0. Prometheus sees no increase in a series that starts at its first event.
+/// Exports the counters at 0. Prometheus sees no increase in a series that starts at its first
+/// event.
 pub(crate) fn register<'a>(destinations: impl Iterator<Item = &'a String>, gauges: &Gauges) {
     for name in destinations {
         Meters::new(name, gauges);
@@ -143,7 +143,7 @@ pub(crate) fn register<'a>(destinations: impl Iterator<Item = &'a String>, gauge
     }
 }
 
-/// Messages acknowledged: for the recorder of metrics, and for what the relay says of itself.
+/// Counts acknowledged messages, for the metrics and for the relay's status report.
 #[derive(Clone)]
 pub(crate) struct Sent {
     counter: Counter,
@@ -156,7 +156,7 @@ impl Sent {
         self.total.fetch_add(count, Ordering::Relaxed);
     }
 
-    /// How many since this lead began, now and later.
+    /// Returns the live count since this lead began.
     pub(crate) fn total(&self) -> Arc<AtomicU64> {
         self.total.clone()
     }
@@ -237,7 +237,7 @@ impl Meters {
         }
     }
 
-    /// What only a leader knows is 0 on a standby, or dashboards would add up two truths.
+    /// Resets the leader's gauges on a standby, or dashboards would add up the values of both.
     pub(crate) fn stand_by(&self) {
         for gauge in [
             &self.cursor,

@@ -6,8 +6,8 @@ pub(crate) fn cut(text: &str) -> String {
     while !text.is_char_boundary(end) {
         end -= 1;
     }
-    // PostgreSQL's text cannot hold NUL, and one in an error text must not stop the destination. Nor may a server's
-    // words begin a line of their own in somebody's log.
+    // PostgreSQL's text cannot hold NUL, and one in an error text must not stop the destination. A
+    // server's error must also not forge a line in the log output.
     text[..end].replace(char::is_control, " ")
 }
 

@@ -1,9 +1,9 @@
-//! Says when a thread of the runtime has not yielded for a second.
+//! Reports a runtime thread that has not yielded for a second.
 //!
-//! A task that never yields takes its thread from all others, and the second one like it ends the
-//! process' service without ending the process. Nothing inside of the runtime can be relied on to tell of
-//! that, so a thread of its own looks at what the runtime counts for each worker: a worker that is awake
-//! adds up its busy time whenever it goes on to its next tasks.
+//! A task that never yields blocks its thread, and a second one can stop the service while the
+//! process stays alive. No task inside the runtime can report that reliably. So a separate thread
+//! reads the runtime's counters: an active worker updates its busy time whenever it moves on to its
+//! next tasks.
 
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
@@ -80,12 +80,12 @@ fn watch(metrics: &RuntimeMetrics, stopped: &Receiver<()>, tell: &dyn Fn(Stalls)
     }
 }
 
-/// What one look has found.
+/// The result of one check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Stalls {
     /// Workers that do not yield now.
     workers: usize,
-    /// How many of them this is new of.
+    /// How many of them have stalled since the last check.
     begun: u64,
 }
 
@@ -96,14 +96,14 @@ impl Stalls {
     }
 }
 
-/// How a worker is found.
+/// The state of a worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Found {
     /// It sleeps, or goes from task to task.
     Turning,
-    /// It has not yielded for so long that this has to be said.
+    /// It has just reached the limit without yielding, which must be reported.
     Stalls,
-    /// That has been said.
+    /// Its stall has been reported.
     StillStalls,
 }
 
@@ -128,9 +128,9 @@ impl Counts {
 #[derive(Clone, Debug, Default)]
 struct Worker {
     seen: Counts,
-    /// Since when it has looked like this while awake.
+    /// Since when its counters have been unchanged while it is awake.
     since: Option<Instant>,
-    /// How often it was looked at meanwhile. A process that was stopped as a whole has not stalled.
+    /// The checks since then. A process that was suspended as a whole has not stalled.
     looks: u32,
     told: bool,
 }
@@ -166,7 +166,7 @@ mod tests {
 
     use super::*;
 
-    /// Looks with these counts, an interval apart, and answers how often each thing was found.
+    /// Checks these counts one interval apart, and returns how often each state was found.
     fn look(counts: impl Iterator<Item = (u64, u64)>) -> Vec<Found> {
         let (mut worker, start) = (Worker::default(), Instant::now());
         let counts = (1..).zip(counts).map(|(n, (busy, sleeps))| {

@@ -5,8 +5,8 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 use outbox_core::Clock;
 
-/// Wall time, and `CLOCK_BOOTTIME`, which goes on counting while the machine sleeps or the
-/// process is stopped: a lease must not look fresh after a suspend.
+/// Wall time, and `CLOCK_BOOTTIME`, which keeps running while the machine sleeps or the process is
+/// stopped. A lease must not seem fresh after a suspend.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BootClock;
 

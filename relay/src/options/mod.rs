@@ -1,4 +1,4 @@
-//! What can be set, and what it is when it is not.
+//! The relay's options and their defaults.
 
 mod boot_clock;
 mod log_sink;
@@ -28,9 +28,9 @@ use crate::error::RelayError;
 /// Options of a [`crate::Relay`]. The defaults are meant for production.
 #[derive(Clone)]
 pub struct RelayOptions {
-    /// Name of this relay, unique among those on the store: 1 to 63 bytes. Default: the host's
-    /// name and a random part, new at each start, so that a restarted relay never takes itself
-    /// for the one before.
+    /// Name of this relay, unique among those on the store: 1 to 63 bytes. Default: the host's name
+    /// and a random part, new at each start, so that a restarted relay is never mistaken for its
+    /// predecessor.
     pub instance: String,
     /// How long a relay may be silent before others take its destinations. Default 5 s; at least
     /// 100 ms. Longer: a later take-over after a crash. Shorter: a relay that is merely slow loses
@@ -40,9 +40,9 @@ pub struct RelayOptions {
     /// [`limits::PAGE_ROWS_MAX`] count as that many. A destination holds at most five pages,
     /// plus two for each target.
     pub page: PageLimit,
-    /// Shortest time between two settles that only move the cursor. Default 50 ms. After a crash
-    /// up to so much is sent again. Zero: settle after each page. A relay writes at most ten such
-    /// settles in this time, so more than ten busy destinations each wait longer.
+    /// Shortest time between two settles that only move the cursor. Default 50 ms. After a crash,
+    /// the messages of up to this long are sent again. Zero: settle after each page. A relay writes
+    /// at most ten such settles in this time, so more than ten busy destinations each wait longer.
     pub settle_interval: Duration,
     /// Wait of the poll for 2 s after a message, and the first wait of its backoff. Default 500 µs,
     /// which a timer makes about 1 ms.
@@ -59,20 +59,20 @@ pub struct RelayOptions {
     pub shutdown_grace: Duration,
     /// Where `/livez`, `/readyz` and `/metrics` are served. Default `None`: nowhere.
     pub http: Option<HttpOptions>,
-    /// Who is told what.
+    /// Where alerts are sent, and when they fire.
     pub alerts: AlertOptions,
-    /// House-keeping of the store. Default on; `None`: somebody else does it.
+    /// The store's maintenance. Default on; `None`: another process must run it.
     pub maintenance: Option<MaintenanceOptions>,
-    /// Which ledgers are compared when. Default none.
+    /// Scheduled reconciliations. Default none.
     pub reconciling: Vec<Reconciling>,
     /// Which consumers are watched. Default: see [`StoreOptions::watches_inbox`].
     pub watching: Vec<Watching>,
-    /// Prepared messages of services whose data is elsewhere. Default `None`: nobody may prepare any.
+    /// Prepared messages, for services whose data is in another database. Default `None`: disabled.
     pub prepared: Option<PreparedOptions>,
     /// Time. Default [`BootClock`].
     pub clock: Arc<dyn Clock>,
-    /// Where random waits come from. Default `None`: another seed at each start, so that relays
-    /// are never in step. A test sets it, so that a run can be repeated to the last wait.
+    /// The seed of random waits. Default `None`: a new seed at each start, so that relays are never
+    /// in step. A test sets it to make a run repeatable.
     pub seed: Option<u64>,
 }
 
@@ -117,8 +117,9 @@ impl fmt::Debug for RelayOptions {
 }
 
 impl RelayOptions {
-    /// Time between two beats: three of them must be missed before a lease is over. With each beat a relay
-    /// sees what operators have changed. One that seldom looks at its store seldom beats, too.
+    /// Returns the time between two heartbeats. A lease expires only after three are missed. Each
+    /// heartbeat also reads what operators have changed. A relay that polls rarely also sends fewer
+    /// heartbeats.
     pub(crate) fn beat_interval(&self) -> Duration {
         let often = crate::limits::BEAT_INTERVAL_MAX.max(self.poll_idle);
         (self.lease_ttl / 3).min(often)
@@ -187,17 +188,18 @@ impl Backoff {
     }
 }
 
-/// Where the relay answers HTTP.
+/// Where the relay serves HTTP.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpOptions {
-    /// The address. Default `127.0.0.1:9187`; port 0 takes any.
+    /// The address. Default `127.0.0.1:9187`; port 0 picks a free port.
     pub addr: SocketAddr,
     /// Allow an address that is reachable from outside. Default no: there is no authentication.
     pub allow_remote: bool,
 }
 
 impl HttpOptions {
-    /// Whether it would be reachable from outside, and nobody said it may be: such an address is not listened to.
+    /// Returns whether the address is not a loopback address and `allow_remote` is not set. The
+    /// relay rejects such an address.
     pub fn is_exposed(&self) -> bool {
         !self.addr.ip().is_loopback() && !self.allow_remote
     }
@@ -212,13 +214,13 @@ impl Default for HttpOptions {
     }
 }
 
-/// Who is told what, and when.
+/// Where alerts are sent, and when they fire.
 #[derive(Clone)]
 pub struct AlertOptions {
     /// Where alerts go. Default: the log.
     pub sinks: Vec<Arc<dyn AlertSink>>,
-    /// At most one notice for each kind and destination in this time; what comes meanwhile is
-    /// summed up. Default 60 s.
+    /// At most one notice for each kind and destination in this time. Events in between are summed
+    /// up. Default 60 s.
     pub interval: Duration,
     /// How long an outage lasts before it is an alert. Default 5 s: metrics and readiness show it
     /// at once. Zero: at once.
@@ -254,11 +256,11 @@ impl fmt::Debug for AlertOptions {
     }
 }
 
-/// When the store's house is kept.
+/// When the store's maintenance runs.
 #[derive(Clone, Debug)]
 pub struct MaintenanceOptions {
-    /// Time between two rounds. Default 60 s; the first is at the start. Partitions must be
-    /// attached well ahead, so this is not what to save on.
+    /// Time between two rounds. Default 60 s; the first is at the start. Keep it short, because
+    /// partitions must be attached well ahead.
     pub interval: Duration,
     /// How long messages stay readable after every destination is done with them. Default 7 d.
     pub retention: Duration,

@@ -29,10 +29,10 @@ pub struct CheckResult {
     pub alert: Option<(AlertKind, String)>,
 }
 
-/// Where consumers leave how far they are: an inbox.
+/// An inbox, in which consumers record their progress.
 #[async_trait]
 pub trait Consumers: Send + Sync {
-    /// How far each is. The text of an error completes "failed to …".
+    /// Returns the progress of each consumer. The text of an error completes "failed to …".
     ///
     /// # Cancellation
     /// Dropped when it takes too long, and when the relay stops.
@@ -58,9 +58,9 @@ pub trait Consumers: Send + Sync {
 /// Consumers that are watched.
 #[derive(Clone)]
 pub struct Watching {
-    /// Where they are asked for.
+    /// Their inbox.
     pub consumers: Arc<dyn Consumers>,
-    /// An alert tells what one of them has not applied for so long.
+    /// An alert fires when one of them lags by this long.
     pub unapplied_after: Duration,
 }
 
@@ -90,14 +90,14 @@ pub trait Reconciler: Send + Sync {
     }
 }
 
-/// When the ledgers of a destination are compared, and by whom.
+/// A scheduled reconciliation of one destination.
 #[derive(Clone)]
 pub struct Reconciling {
     /// The destination.
     pub destination: String,
-    /// When.
+    /// When it runs.
     pub schedule: Schedule,
-    /// By whom.
+    /// Runs the comparison.
     pub reconciler: Arc<dyn Reconciler>,
 }
 

@@ -7,19 +7,19 @@ use outbox_core::{PreparedStore, RetryPolicy};
 
 use super::{HttpOptions, PreparedClient};
 
-/// Who may prepare messages, where, and how they are asked.
+/// The listener, the clients and the checks of prepared messages.
 #[derive(Clone)]
 pub struct PreparedOptions {
     /// Where the messages are kept.
     pub store: Arc<dyn PreparedStore>,
-    /// Where requests are answered.
+    /// Where the API is served.
     pub http: HttpOptions,
-    /// Who may send some; no two of one name.
+    /// The clients that may prepare messages. Their names must be unique.
     pub clients: Vec<PreparedClient>,
-    /// Most undecided messages of one client; further ones are refused.
+    /// Most undecided messages of one client. Further ones are rejected.
     pub undecided_max: u64,
-    /// Waits between two questions about one message. After `max_attempts`, or at `max_age`, somebody is told, and it is
-    /// asked on, `max` apart.
+    /// The backoff between two checks of one message. After `max_attempts`, or at `max_age`, an
+    /// alert fires, and the checks continue `max` apart.
     pub retry: RetryPolicy,
 }
 

@@ -1,4 +1,4 @@
-//! A service that prepares messages: how it shows who it is, and how it is asked.
+//! A service that prepares messages: its token and its check URL.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,10 +14,11 @@ use crate::limits::{
     PREPARED_TOKEN_BYTES_MIN,
 };
 
-/// Stands in a check URL for the message's id.
+/// The placeholder for the message's ID in a check URL.
 const ID: &str = "{id}";
 
-/// A service that may prepare messages. Neither its token nor its check URL is ever shown: both may hold a secret.
+/// A service that may prepare messages. Neither its token nor its check URL is ever shown: both may
+/// hold a secret.
 #[derive(Clone)]
 pub struct PreparedClient {
     name: String,
@@ -25,9 +26,9 @@ pub struct PreparedClient {
     secrets: Arc<Mutex<Secrets>>,
     topics: Vec<TopicPattern>,
     http: Client,
-    /// Its requests that are here at a time …
+    /// Bounds its requests that are in progress or waiting.
     places: Arc<Semaphore>,
-    /// … and those that are worked on.
+    /// Bounds its requests that are in progress.
     turns: Arc<Semaphore>,
 }
 
@@ -37,17 +38,17 @@ struct Secrets {
     check_url: String,
 }
 
-/// One request of a client, as long as it is worked on.
+/// The permits of one request that is in progress.
 pub(crate) struct Turn {
     _place: OwnedSemaphorePermit,
     _turn: OwnedSemaphorePermit,
 }
 
-/// Why a client was refused. Neither token nor check URL is repeated.
+/// Why a client was rejected. The text contains neither its token nor its check URL.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum InvalidPreparedClient {
-    /// It could be guessed.
+    /// The token is short enough to be guessed.
     #[error(
         "token is {bytes} bytes long, but must be at least {PREPARED_TOKEN_BYTES_MIN}. Hint: \
          generate one with `openssl rand -hex 32`"
@@ -56,23 +57,23 @@ pub enum InvalidPreparedClient {
         /// Its length.
         bytes: usize,
     },
-    /// It does not say for which message it is asked, or lets the id choose the host.
+    /// The check URL lacks `{id}`, or lets the ID choose the host.
     #[error("check_url needs {ID} in its path or query, as the placeholder for the message id")]
     NoId,
-    /// Not a web address.
+    /// The check URL is not an HTTP URL.
     #[error("check_url is not a valid URL: it must start with https:// or http://")]
     Url,
-    /// No TLS, or no client.
+    /// TLS or the HTTP client could not be set up.
     #[error("cannot create an HTTP client for check_url: {0}")]
     Client(String),
 }
 
 impl PreparedClient {
-    /// A client that shows `token`, may prepare messages of `topics`, and is asked at `check_url`, in which `{id}`
-    /// stands for the message.
+    /// Returns a client that authenticates with `token`, and may prepare messages of `topics`. The
+    /// relay checks its undecided messages at `check_url`, with their ID in place of `{id}`.
     ///
     /// # Errors
-    /// When the token is too short, or the URL none.
+    /// If the token is too short, or the URL is invalid.
     pub fn new(
         name: impl Into<String>,
         token: impl Into<String>,
@@ -88,7 +89,7 @@ impl PreparedClient {
         ensure_crypto_provider();
         let http = Client::builder()
             .timeout(PREPARED_ANSWER_TIMEOUT)
-            // Only the configuration says who is asked.
+            // Only the configuration may choose the host.
             .redirect(reqwest::redirect::Policy::none())
             .build()
             .map_err(|e| InvalidPreparedClient::Client(e.without_url().to_string()))?;
@@ -124,8 +125,8 @@ impl PreparedClient {
         &self.topics
     }
 
-    /// Waits until fewer than [`PREPARED_REQUESTS_AT_ONCE`] of its requests are worked on. `None`: [`PREPARED_REQUESTS_MAX`]
-    /// are here already.
+    /// Waits until fewer than [`PREPARED_REQUESTS_AT_ONCE`] of its requests are in progress.
+    /// Returns `None` if it already has [`PREPARED_REQUESTS_MAX`].
     pub(crate) async fn turn(&self) -> Option<Turn> {
         Some(Turn {
             _place: self.places.clone().try_acquire_owned().ok()?,
@@ -133,13 +134,13 @@ impl PreparedClient {
         })
     }
 
-    /// Waits until the store does less than [`PREPARED_REQUESTS_AT_ONCE`] things for it.
+    /// Waits until it has fewer than [`PREPARED_REQUESTS_AT_ONCE`] store calls in progress.
     pub(crate) async fn store_turn(&self) -> OwnedSemaphorePermit {
         let turn = self.turns.clone().acquire_owned().await;
         turn.expect("the semaphore is never closed")
     }
 
-    /// Whether `token` is its own, in a time that tells nothing of where the two differ.
+    /// Returns whether `token` is its own. Compares in constant time.
     pub(crate) fn shows(&self, token: &[u8]) -> bool {
         let secrets = self.secrets();
         let own = secrets.token.as_bytes();
@@ -147,7 +148,7 @@ impl PreparedClient {
         own.len() == token.len() && differ == 0
     }
 
-    /// Returns the request that asks what became of a message.
+    /// Returns the request for a message's state.
     pub(crate) fn check_request(&self, id: Uuid) -> RequestBuilder {
         let url = self.secrets().check_url.replace(ID, &id.to_string());
         self.http.get(url)
@@ -163,7 +164,7 @@ impl fmt::Debug for PreparedClient {
     }
 }
 
-/// Looks whether the id stands where it cannot change who is asked.
+/// Checks that the template has `{id}` where it cannot change the host.
 fn check(template: &str) -> Result<(), InvalidPreparedClient> {
     let read = |id: Uuid| Url::parse(&template.replace(ID, &id.to_string()));
     let (Ok(one), Ok(other)) = (read(Uuid::nil()), read(Uuid::max())) else {

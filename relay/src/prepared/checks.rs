@@ -1,4 +1,4 @@
-//! Asks clients what became of messages about which they said nothing.
+//! Calls the clients' check URLs for the messages that they have not decided.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,8 +14,8 @@ use crate::monitoring::text::cut;
 use crate::runtime::bell::Bell;
 use crate::runtime::timeout::bounded_by;
 
-/// Asks on behalf of every client, each in its own time: one that does not answer delays no other. Never ends; whatever is
-/// dropped with it is asked again.
+/// Checks the messages of each client independently, so an unresponsive client delays no other.
+/// Never ends. A check that is dropped is repeated later.
 pub(super) async fn ask_all(options: Arc<PreparedOptions>, bell: Bell, poll_idle: Duration) {
     let mut clients = JoinSet::new();
     for client in options.clients.clone() {
@@ -33,7 +33,7 @@ pub(super) async fn ask_all(options: Arc<PreparedOptions>, bell: Bell, poll_idle
     std::future::pending().await
 }
 
-/// Asks one client.
+/// Checks the messages of one client.
 struct Checker {
     client: PreparedClient,
     options: Arc<PreparedOptions>,
@@ -59,7 +59,7 @@ impl Checker {
         }
     }
 
-    /// Asks about some messages side by side; answers how many.
+    /// Checks some messages concurrently, and returns their number.
     async fn round(self: Arc<Self>) -> Result<usize, StoreError> {
         let name = self.client.name();
         let store = &self.options.store;
@@ -71,7 +71,7 @@ impl Checker {
             asked.spawn(self.clone().ask(question));
         }
         while let Some(answered) = asked.join_next().await {
-            // One that panicked is asked again like any other.
+            // A check that panicked is repeated like any other.
             if let Ok(Err(error)) = answered {
                 tracing::warn!(
                     client = name,
@@ -92,7 +92,7 @@ impl Checker {
         let name = self.client.name().to_owned();
         metrics::counter!(telemetry::PREPARED_CHECKS, "client" => name, "answer" => word)
             .increment(1);
-        // What a lock holds up is this client's alone, also the note that we failed.
+        // A row lock must delay only this client, also when the relay records a failed check.
         let _turn = self.client.store_turn().await;
         let problem = match answer {
             Ok(verdict) => match self.decide(&question, verdict).await {
@@ -124,7 +124,7 @@ impl Checker {
         Ok(())
     }
 
-    /// Nothing is given up: what is overdue is asked for on and on.
+    /// Schedules the next check. An overdue message is never discarded, and its checks continue.
     fn put_off(&self, question: &Question, problem: &str) -> PutOff {
         let retry = &self.options.retry;
         let (checks, now) = (question.checks.max(1), Utc::now());

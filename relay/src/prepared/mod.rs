@@ -1,5 +1,6 @@
-//! Prepared messages, for services whose data is not in the outbox's database: HTTP to prepare and decide them
-//! (`server`, `request`), and questions to a service that says nothing (`checks`). `docs/guides/prepared.md` has the promises.
+//! Prepared messages, for services whose data is not in the outbox's database. An HTTP API prepares
+//! and decides them (`server`, `request`), and the relay calls a service back about undecided ones
+//! (`checks`). `docs/guides/prepared.md` has the guarantees.
 
 mod checks;
 mod question;
@@ -29,7 +30,7 @@ pub(crate) struct Service {
 }
 
 impl Service {
-    /// Binds the port. `poll_idle`: the store is looked at no more often than that.
+    /// Binds the port. The store is polled at most once in `poll_idle`.
     pub(crate) async fn bind(
         options: &PreparedOptions,
         alerts: Alerts,
@@ -47,13 +48,13 @@ impl Service {
         })
     }
 
-    /// Serves and asks until `stop`. Answers in progress are finished; questions are dropped, and asked again later, by
-    /// this relay or another.
+    /// Serves and checks until `stop`. Responses in progress are finished. Checks are dropped, and
+    /// this relay or another repeats them later.
     pub(crate) async fn run(self, stop: CancellationToken) {
         let bell = self.server.bell();
         let asking = checks::ask_all(self.options.clone(), bell, self.pause);
         let watching = undecided::watch(self.options, self.alerts, self.health, self.pause);
-        // Neither ends; dropping them is as a crash of the relay, which the store survives.
+        // Neither ends. Dropping them is like a crash of the relay, which the store survives.
         tokio::select! {
             biased;
             () = self.server.run(stop) => {}

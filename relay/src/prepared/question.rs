@@ -10,10 +10,10 @@ use uuid::Uuid;
 use crate::limits::{PREPARED_ANSWER_BYTES_MAX, PREPARED_ANSWER_TIMEOUT};
 use crate::options::PreparedClient;
 
-/// Asks what became of a message.
+/// Requests the state of a message.
 ///
 /// # Errors
-/// What it said instead of a verdict, for a person.
+/// Describes what the client returned instead of a verdict.
 pub(super) async fn ask(client: &PreparedClient, id: Uuid) -> Result<Verdict, String> {
     let response = client
         .check_request(id)
@@ -35,7 +35,7 @@ pub(super) async fn ask(client: &PreparedClient, id: Uuid) -> Result<Verdict, St
     }
 }
 
-/// What a check URL answers. Other fields are its own.
+/// The response of a check URL. Other fields are ignored.
 #[derive(Deserialize)]
 struct Answer {
     state: State,
@@ -49,7 +49,7 @@ enum State {
     Unknown,
 }
 
-/// The body, which may be long and must not fill our memory.
+/// Reads the body, up to a size limit.
 async fn body(mut response: Response) -> Result<Vec<u8>, String> {
     let mut body = Vec::new();
     while let Some(part) = response.chunk().await.map_err(|e| unanswered(&e))? {
@@ -63,7 +63,7 @@ async fn body(mut response: Response) -> Result<Vec<u8>, String> {
     Ok(body)
 }
 
-/// The URL is no part of the text.
+/// Describes a failed request, without its URL.
 fn unanswered(error: &reqwest::Error) -> String {
     if error.is_timeout() {
         return format!("no response within {PREPARED_ANSWER_TIMEOUT:?}");

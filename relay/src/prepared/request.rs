@@ -36,7 +36,7 @@ fn given<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Box<RawVal
 }
 
 impl PrepareRequest {
-    /// How long the client has before it is asked.
+    /// Returns how long the client has to decide before the first check.
     ///
     /// # Errors
     /// Names the limits.
@@ -54,7 +54,7 @@ impl PrepareRequest {
         }
     }
 
-    /// The message, whose limits nobody has looked at yet.
+    /// Returns the message, without checking its limits.
     ///
     /// # Errors
     /// When there is no payload, or two.
@@ -71,7 +71,7 @@ impl PrepareRequest {
             }
         }
         let message = match (self.payload, self.payload_base64) {
-            // As it was written: numbers of any length stay what they are.
+            // The JSON text is kept, so long numbers lose no digits.
             (Some(json), None) => {
                 Message::bytes(self.topic, json.get().to_owned()).content_type("application/json")
             }

@@ -33,11 +33,11 @@ use crate::options::Turn;
 use crate::runtime::bell::Bell;
 use crate::runtime::timeout::bounded_by;
 
-/// The contract, for whoever makes a client of it.
+/// The API's contract, for authors of clients.
 // A symbolic link to docs/openapi/prepared.json, which `cargo package` replaces with the file.
 const OPENAPI: &str = include_str!("openapi.json");
 
-/// A bound port, and who answers there.
+/// A bound port with its API.
 pub(super) struct Server {
     listener: TcpListener,
     api: Arc<Api>,
@@ -52,7 +52,8 @@ impl Server {
     /// Binds the port.
     ///
     /// # Errors
-    /// When it cannot be had, or is reachable from outside and nobody said it may be.
+    /// If it cannot be bound, or the address is not a loopback address and `allow_remote` is not
+    /// set.
     pub(super) async fn bind(options: Arc<PreparedOptions>, bell: Bell) -> Result<Self, HttpError> {
         let addr = options.http.addr;
         if options.http.is_exposed() {
@@ -66,12 +67,12 @@ impl Server {
         Ok(Self { listener, api })
     }
 
-    /// Wakes whoever sends what was committed.
+    /// Returns the handle that wakes the leaders after a commit.
     pub(super) fn bell(&self) -> Bell {
         self.api.bell.clone()
     }
 
-    /// Serves until `stop`, and finishes the answers in progress.
+    /// Serves until `stop`, and finishes the responses in progress.
     pub(super) async fn run(self, stop: CancellationToken) {
         let app = Router::new()
             .route("/v1/prepared", post(prepare))
@@ -88,8 +89,8 @@ impl Server {
     }
 }
 
-/// Who sends a request. As the first argument of a handler it is known before the body is read, and has its turn: what one
-/// client sends waits for itself, and not in the way of others.
+/// The authenticated client of a request, with its permits. As a handler's first argument, it is
+/// extracted before the body is read. A client's requests thus wait only for each other.
 struct Caller(PreparedClient, Turn);
 
 impl FromRequestParts<Arc<Api>> for Caller {
@@ -99,7 +100,7 @@ impl FromRequestParts<Arc<Api>> for Caller {
         let shown = parts.headers.get(header::AUTHORIZATION);
         let shown = shown.map_or(&b""[..], |value| value.as_bytes());
         let token = shown.strip_prefix(b"Bearer ").unwrap_or_default();
-        // All are looked at, so that the time does not tell whose token is nearly right.
+        // Every token is compared, so the timing does not reveal which one nearly matches.
         let all = api.options.clients.iter();
         let known = all.fold(None, |known, client| match client.shows(token) {
             true => Some(client),
@@ -122,7 +123,7 @@ impl FromRequestParts<Arc<Api>> for Caller {
     }
 }
 
-/// A body that came whole, and in time.
+/// A body that has arrived completely and in time.
 struct Body(Bytes);
 
 impl FromRequest<Arc<Api>> for Body {
@@ -141,7 +142,7 @@ impl FromRequest<Arc<Api>> for Body {
     }
 }
 
-/// What a client is told of its message.
+/// The response with a message's state.
 #[derive(Serialize)]
 struct Told {
     id: Uuid,
@@ -180,8 +181,9 @@ async fn roll_back(
     to_the_end(turn, work).await
 }
 
-/// Works on a request also when its client hangs up. The store would go on with it anyway, on a connection that is nobody
-/// else's: without its turn a client that asks again and again would have them all.
+/// Finishes a request even if its client disconnects. The store would continue it anyway, and
+/// occupy a connection. If its permits were freed early, a client that keeps retrying could take
+/// every connection.
 async fn to_the_end<T: Send + 'static>(
     turn: Turn,
     work: impl Future<Output = Result<T, Refusal>> + Send + 'static,
@@ -202,7 +204,7 @@ async fn openapi(_: Caller) -> impl IntoResponse {
 }
 
 impl Api {
-    /// What a client wants prepared, if it may have it.
+    /// Parses the message that a client wants to prepare, and checks its permission.
     fn read(&self, client: &PreparedClient, body: &[u8]) -> Result<Prepare, Refusal> {
         let bad = |text: String| Refusal::new(StatusCode::BAD_REQUEST, text);
         let request: PrepareRequest =
@@ -314,14 +316,14 @@ fn unread(rejection: BytesRejection) -> Refusal {
         );
         return Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, text);
     }
-    // Not the client's mistake, and it may send it again.
+    // The client is not at fault, and may retry.
     Refusal::new(
         StatusCode::REQUEST_TIMEOUT,
         "the request body is incomplete. Hint: send the request again",
     )
 }
 
-/// Why a request was not done.
+/// Why a request was rejected.
 struct Refusal {
     status: StatusCode,
     text: String,
@@ -334,7 +336,7 @@ impl Refusal {
     }
 }
 
-/// What the store says is for the relay's log: a client can only ask again.
+/// The store's error is only logged, because a client can do nothing but retry.
 impl From<StoreError> for Refusal {
     fn from(error: StoreError) -> Self {
         tracing::warn!(%error, "a prepared-message request failed");

@@ -1,4 +1,4 @@
-//! Shows how many messages are undecided, and tells somebody about those that stay so.
+//! Exports the number of undecided messages, and alerts on those that stay undecided.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,14 +13,14 @@ use crate::monitoring::health::Health;
 use crate::monitoring::telemetry;
 use crate::runtime::timeout::bounded_by;
 
-/// Looks now and then. Never ends; dropping it loses nothing.
+/// Counts periodically. Never ends; dropping it loses nothing.
 pub(super) async fn watch(
     options: Arc<PreparedOptions>,
     alerts: Alerts,
     health: Health,
     poll_idle: Duration,
 ) {
-    // Who was shown, for a gauge stays as it is until somebody sets it.
+    // The clients that have gauges, because a gauge keeps its value until it is set again.
     let clients = options.clients.iter();
     let mut shown: BTreeMap<String, Undecided> = clients.map(|c| nothing(c.name())).collect();
     loop {

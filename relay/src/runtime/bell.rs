@@ -1,4 +1,4 @@
-//! A wake-up call for idle leaders.
+//! Wake-up notifications for idle leaders.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,12 +10,12 @@ use tokio_util::sync::CancellationToken;
 use crate::runtime::signal::Signal;
 use crate::{limits, logger};
 
-/// Wakes what leads a destination here, so that a message which was just committed need not wait for the next
-/// look at the store. Cheap to clone; rings that come at once are one.
+/// Wakes this relay's leaders, so that a message that was just committed need not wait for the next
+/// poll. Cheap to clone. Simultaneous notifications are merged.
 #[derive(Clone, Debug, Default)]
 pub struct Bell {
     rings: Signal,
-    /// Somebody rang here for all relays.
+    /// A local notification has yet to be forwarded to the other relays.
     for_all: Arc<Notify>,
 }
 
@@ -30,8 +30,8 @@ impl Bell {
         self.rings.clone()
     }
 
-    /// Passes rings on between this relay and the store until `stop`. `poll_idle`: relays that look often need
-    /// no bell, and keep no connection for it.
+    /// Forwards notifications between this relay and the store until `stop`. A relay with a short
+    /// `poll_idle` needs none, and keeps no connection for them.
     pub(crate) async fn pass_on(
         self,
         store: Arc<dyn Store>,
@@ -42,7 +42,7 @@ impl Bell {
             return;
         }
         loop {
-            // Dropping `rung` may miss a ring of that moment: the next look at the store makes up for it.
+            // Dropping `rung` may miss a notification. The next poll then finds the message.
             let failed = tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
@@ -55,7 +55,7 @@ impl Bell {
                     %error,
                     "wake-up notifications are unavailable"
                 );
-                // Trying at once would keep a store awake that wants to sleep.
+                // An immediate retry would keep an idle database from sleeping.
                 tokio::select! {
                     biased;
                     () = stop.cancelled() => return,

@@ -6,11 +6,12 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 use outbox_core::Clock;
 
-/// The wall clock of the store, carried on by this machine's boot clock from one beat to the next: messages
-/// expire and fall due by the clock that their writers share, whatever becomes of ours.
+/// The store's wall clock, which this machine's boot clock continues between heartbeats. Messages
+/// thus expire and become due by the clock that their writers share, even if the local one is
+/// wrong.
 pub(crate) struct StoreClock {
     machine: Arc<dyn Clock>,
-    /// What the store's clock showed, and the boot clock then.
+    /// The last reading of the store's clock, and the boot clock at that time.
     read: Mutex<Option<(DateTime<Utc>, Duration)>>,
 }
 
@@ -22,7 +23,7 @@ impl StoreClock {
         }
     }
 
-    /// The store's clock shows `now`; `None`: it has none of its own.
+    /// Records the store's time. `None` means that it has no clock of its own.
     pub(crate) fn set(&self, now: Option<DateTime<Utc>>) {
         let read = now.map(|now| (now, self.boot()));
         *self.read.lock().unwrap_or_else(PoisonError::into_inner) = read;

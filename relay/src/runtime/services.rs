@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 /// Tasks that end with the relay.
 #[derive(Default)]
 pub(crate) struct Services {
-    /// Tells each of them to end.
+    /// Stops all of them.
     pub stop: CancellationToken,
     tasks: JoinSet<()>,
 }

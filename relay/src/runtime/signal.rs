@@ -1,6 +1,7 @@
 //! A broadcast that wakes its listeners in the order in which they began to wait.
 //!
-//! `tokio::sync::watch` wakes several receivers in a random order, so a seeded run would not replay.
+//! `tokio::sync::watch` wakes several receivers in a random order, so a seeded run would not
+//! replay.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

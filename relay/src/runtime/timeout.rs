@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use outbox_core::StoreError;
 
-/// A call of the store, given up after `limit`. Whatever it was part of must be dropped then.
+/// Runs a store call with the timeout `limit`. After a timeout, the caller must drop its session.
 pub(crate) async fn bounded_by<T>(
     limit: Duration,
     what: &'static str,

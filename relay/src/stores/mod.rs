@@ -45,8 +45,8 @@ pub use source::{MultiStoreOptions, OpenedStore, StoreSource};
 
 /// Sends what is pending in many stores, and divides them with the other relays that have them.
 ///
-/// An idle store has no connection and no lease. The relay visits it from time to time, and opens it
-/// when it has work. A store that fails stops only itself.
+/// An idle store has no connection and no lease. The relay visits it from time to time, and opens
+/// it when it has work. A store that fails stops only itself.
 #[derive(Debug)]
 pub struct MultiStoreRelay {
     options: RelayOptions,
@@ -85,7 +85,8 @@ impl MultiStoreRelay {
     }
 
     /// Like [`crate::Relay::run_once`], for each of the current stores. Stores with work come
-    /// first. Maintenance and checks of the others follow in a random order, while `deadline` allows.
+    /// first. Maintenance and checks of the others follow in a random order, while `deadline`
+    /// allows.
     ///
     /// # Errors
     /// If an option is invalid. The error of a store is part of the result.

@@ -17,7 +17,7 @@ const IDLE_DIVISOR: u32 = 4;
 /// The shortest wait of a visit that follows from traffic or from a wake that sent nothing.
 const WAIT_MIN: Duration = Duration::from_millis(250);
 
-/// The shortest time between two visits, however often the store is rung.
+/// The shortest time between two visits, however many wake-up notifications arrive.
 pub(super) const VISIT_SPACING: Duration = Duration::from_millis(50);
 
 /// The n-th relay after a store's owner visits it once in n times this many intervals.
@@ -74,7 +74,7 @@ pub(super) struct Schedule {
     rank: usize,
     /// This relay owns the store, or those before it do not visit it.
     serves: bool,
-    /// When it last sent a message, or was rung.
+    /// When it last sent a message, or got a wake-up notification.
     active_at: Option<Instant>,
     /// Wakes in a row that have sent nothing.
     fruitless_wakes: u32,
@@ -151,7 +151,7 @@ impl Schedule {
         if !found.has_work && !self.is_unwell {
             self.end_backoff(now);
         }
-        // A ring is news only for a store that works.
+        // A wake-up notification overrides the backoff only for a store that works.
         if now.at < self.backoff_until && (!found.is_rung || found.is_broken) {
             return Next::Sleep;
         }
@@ -171,7 +171,8 @@ impl Schedule {
         });
     }
 
-    /// Returns the visit since which the store must be unchanged, if the one due now may be skipped.
+    /// Returns the visit since which the store must be unchanged, if the one due now may be
+    /// skipped.
     pub fn skippable_since(&self, now: Now) -> Option<u64> {
         let skipping = self.skipping.as_ref()?;
         (now.at < skipping.until).then_some(skipping.visit)

@@ -157,7 +157,7 @@ impl Tended {
         self.nudge.notify_one();
     }
 
-    /// Returns whether it was rung since the last call.
+    /// Returns whether a wake-up notification has arrived since the last call.
     pub fn take_ring(&self) -> bool {
         self.is_rung.swap(false, Ordering::SeqCst)
     }

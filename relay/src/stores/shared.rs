@@ -22,7 +22,8 @@ use crate::runtime::timeout::bounded_by;
 /// A visit's record is valid for this many intervals. After that, another relay serves the store.
 const VALID_INTERVALS: u32 = 3;
 
-/// An unchanged store is still visited once in this many intervals. Its record is valid for as long.
+/// An unchanged store is still visited once in this many intervals. Its record is valid for as
+/// long.
 const SKIPPED_MAX: u32 = 10;
 
 /// However few the stores are, each regular visit costs a connection.

@@ -14,7 +14,8 @@ use tokio::time::{Instant, sleep};
 
 use super::set::{Sources, StoreSet, lock};
 
-/// How long a store waits for the first visits of the others. Those that remain count as unavailable.
+/// How long a store waits for the first visits of the others. Those that remain count as
+/// unavailable.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// The pause between two searches during that wait. A search reads the state of every store.

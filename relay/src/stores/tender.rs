@@ -38,7 +38,8 @@ pub(super) fn served<'a>(
     all.filter(move |found| !found.paused && is_ours(&found.destination.name))
 }
 
-/// Returns whether a wake would deliver, fire a timer, declare, or take over the leases of a dead relay.
+/// Returns whether a wake would deliver, fire a timer, declare, or take over the leases of a dead
+/// relay.
 pub(super) fn has_work(visit: &Visit, source: &dyn StoreSource) -> bool {
     let differs = source.destinations().iter().any(|wanted| {
         let mut stored = visit.destinations.iter().map(|found| &found.destination);
@@ -175,7 +176,8 @@ impl Tender {
                 return Some(Some(self.failed(Step::Wake, &error, is_own)));
             }
         }
-        // A relay that was rung while this one held the leases relies on this visit.
+        // A relay that got a wake-up notification while this one held the leases relies on this
+        // visit.
         Some(Some(Instant::now()))
     }
 

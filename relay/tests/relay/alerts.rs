@@ -1,4 +1,4 @@
-//! What an operator is told: once when it begins, once when it ends, and in time.
+//! Alerts fire once, resolve once, and do both in time.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -155,7 +155,7 @@ async fn pause_resolves_the_outage_and_the_lag_of_a_destination() {
     relay.stop().await;
 }
 
-/// Has missed so many messages, and counts how often it was asked.
+/// Reports a given number of missing messages, and counts its runs.
 #[derive(Default)]
 pub struct Ledgers {
     pub missing: AtomicU64,
@@ -184,7 +184,7 @@ async fn ledgers_are_compared_when_it_is_time_and_losses_are_told_until_they_are
         reconciler: ledgers.clone(),
     };
     let mut options = bed.options("a");
-    // What another relay leads is that one's to compare.
+    // A relay compares only the destinations that it leads.
     options.reconciling = vec![scheduled("d"), scheduled("elsewhere")];
     let relay = bed.start_with(options);
     pass(Duration::from_secs(305)).await;
@@ -228,7 +228,7 @@ async fn losses_of_a_paused_destination_are_not_told_to_be_over_and_told_anew_wh
     relay.stop().await;
 }
 
-/// An inbox that says what it is told, or cannot be reached.
+/// An inbox that returns the status that the test sets, or is unreachable.
 #[derive(Default)]
 pub struct Inbox(pub Mutex<Option<ConsumerStatus>>);
 
@@ -357,7 +357,7 @@ async fn a_consumer_that_does_not_apply_what_was_sent_is_told_of_by_one_relay() 
     pass(AN_INTERVAL).await;
     assert_eq!(resolved(&bed, AlertKind::Unapplied), 1);
 
-    // Whoever cannot be asked is silent.
+    // The consumer of an unreachable inbox counts as silent.
     *inbox.0.lock().expect("unpoisoned") = None;
     pass(Duration::from_secs(700)).await;
     let told = firing(&bed, AlertKind::Unapplied);
@@ -372,7 +372,7 @@ async fn a_consumer_that_does_not_apply_what_was_sent_is_told_of_by_one_relay() 
     }
 }
 
-/// For whoever has the store and cannot reach the relay.
+/// For an operator who can reach the store, but not the relay.
 #[tokio::test(start_paused = true)]
 async fn the_store_is_told_how_each_destination_does_and_only_when_that_changes() {
     let bed = Bed::new(ScriptedBroker::plain());
@@ -481,7 +481,7 @@ async fn rows_in_the_default_partition_are_told_of_until_they_are_gone() {
     relay.stop().await;
 }
 
-/// A seed repeats a run to the last wait: the instants of all tries in an outage are the same.
+/// With the same seed, all retries in an outage happen at the same instants.
 #[tokio::test(start_paused = true)]
 async fn a_seed_repeats_every_random_wait() {
     let calls = |seed: u64| async move {
@@ -555,7 +555,7 @@ async fn a_store_that_was_set_back_stops_with_one_notice_until_another_history_b
     assert_eq!(told.len(), 1, "{told:?}");
     assert!(told[0].text.contains("outbox adopt"), "{}", told[0].text);
     assert_eq!(resolved(&bed, AlertKind::Stopped), 0);
-    // Connections that break now and then change nothing of it.
+    // Occasional dropped connections do not change the alert.
     for _ in 0..2 {
         bed.store.tables().broken = 1;
         pass(Duration::from_secs(60)).await;

@@ -1,4 +1,4 @@
-//! Brokers that are slow, away in part, or gone in the middle of a batch.
+//! Brokers that are slow, partly unavailable, or disconnect in the middle of a batch.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -142,7 +142,7 @@ async fn a_broker_that_goes_in_the_middle_of_a_batch_gets_nothing_twice_that_it_
     relay.stop().await;
 }
 
-/// The mistake of a first day: a topic to which nobody has bound a queue.
+/// A typical setup mistake: a topic that no queue is bound to.
 #[tokio::test(start_paused = true)]
 async fn a_single_message_without_a_place_is_told_of_with_what_the_broker_said_and_lags_in_the_end()
 {

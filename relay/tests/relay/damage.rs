@@ -1,4 +1,4 @@
-//! A store that answers heart beats, and does not give what is to be sent.
+//! A store that accepts heartbeats, but cannot return its messages.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ async fn a_page_that_cannot_be_read_is_told_of_and_has_nothing_sent_again_and_ag
             .last()
             .map(|last| last.destinations["d"].state.clone())
     };
-    // Each session settles what it has found of this, which is not the page that is missing.
+    // Each session settles this gap, which is no progress on the unreadable page.
     let open = bed.store.begin(Message::bytes("orders.placed", "held"));
     bed.enqueue_many("k", 50);
     bed.store.tables().damaged = Some(35);

@@ -1,4 +1,4 @@
-//! What goes well, and what goes wrong at the broker.
+//! Normal delivery, and failures at the broker.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -132,7 +132,7 @@ async fn a_leader_that_hangs_past_its_lease_changes_nothing_any_more() {
     bed.enqueue("k");
     bed.until("published, not settled", || bed.broker.seqs() == [1])
         .await;
-    // Its beats stop too, as under SIGSTOP.
+    // Its heartbeats stop too, as under SIGSTOP.
     bed.store.tables().silent.insert("zombie".to_owned());
     let heir = bed.start("heir");
     bed.until("the heir leads", || share(&bed, "heir") == 1)
@@ -175,7 +175,7 @@ async fn a_relay_that_slept_past_its_deadline_publishes_nothing_under_its_old_ep
     let sleeper = bed.start_with(options);
     bed.until("it leads", || share(&bed, "sleeper") == 1).await;
     pass(Duration::from_secs(3)).await;
-    // Between two beats the machine sleeps for an hour, and wakes up with a message waiting.
+    // Between two heartbeats the machine sleeps for an hour, and wakes up with a message waiting.
     clock.jump(Duration::from_secs(3600));
     bed.enqueue("k");
     bed.done().await;

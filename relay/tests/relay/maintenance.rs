@@ -1,4 +1,4 @@
-//! House-keeping that may remove messages at certain times only.
+//! Maintenance that may remove messages only at scheduled times.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ async fn what_a_scheduled_removal_leaves_undone_is_done_in_the_next_round() {
     let rounds = bed.store.tables().rounds.clone();
     let removes: Vec<bool> = rounds.iter().map(|round| round.removes).collect();
     assert_eq!(removes[..5], [true, true, true, false, false]);
-    // A relay that may decide how long messages are kept does so in each of them.
+    // Every round passes the relay's retention to the store.
     assert!(rounds.iter().all(|round| round.retention == retention));
     relay.stop().await;
 }

@@ -7,7 +7,7 @@ use outbox_core::{Capabilities, DeliveryState, RequestAction, Seq};
 
 use crate::support::{Bed, Fate, ScriptedBroker, message, pass};
 
-/// The strictest broker: it believes what batches say of the log.
+/// The strictest broker: it relies on what each batch states about the message table.
 fn believing() -> ScriptedBroker {
     ScriptedBroker::with(Capabilities {
         fences: true,
@@ -133,8 +133,9 @@ async fn late_and_scheduled_messages_of_a_marked_key_come_through() {
     relay.stop().await;
 }
 
-/// Drains a key with a marker, while a message behind it commits right before the first call of the store of
-/// which `when` says so, by its name and that of the one before. Answers what was sent, and which one was late.
+/// Drains a key with a marker. A message after the marker commits just before the first store call
+/// that `when` selects, by its name and that of the previous call. Returns the sent seqs, and the
+/// late one.
 async fn drained(when: impl Fn(&str, &str) -> bool + Send + 'static) -> (Vec<Seq>, Seq) {
     let bed = Bed::new(ScriptedBroker::plain());
     poison_first(&bed.broker);

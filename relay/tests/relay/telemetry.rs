@@ -1,4 +1,4 @@
-//! The table for people and the code say the same.
+//! The documented metrics match the code.
 
 use std::collections::BTreeSet;
 use std::path::Path;

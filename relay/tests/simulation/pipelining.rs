@@ -1,4 +1,5 @@
-//! What pipelined targets gain, and the guarantees under traffic that keeps several calls in flight.
+//! What pipelined targets gain, and the guarantees under traffic that keeps several calls in
+//! flight.
 
 use outbox_core::PageLimit;
 

@@ -225,8 +225,8 @@ impl Plan {
         at.saturating_sub(steps.sum())
     }
 
-    /// Returns the latest time that a relay can assume at `at`. It reads the store's clock with each
-    /// heartbeat, and continues it with its own.
+    /// Returns the latest time that a relay can assume at `at`. It reads the store's clock with
+    /// each heartbeat, and continues it with its own.
     pub fn latest_time(&self, at: Millis) -> Millis {
         let mut latest = self.store_time(at);
         for &(since, incident) in &self.incidents {

@@ -1,5 +1,5 @@
-//! What a relay is given so that it can be measured from outside: a clock, a recorder of its gauges,
-//! and payloads that count themselves.
+//! What a relay is given so that it can be measured from outside: a clock, a recorder of its
+//! gauges, and payloads that count themselves.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};

@@ -1,8 +1,8 @@
 //! Until when this relay may publish.
 //!
-//! A lease fences the store, not the broker: a relay that was stopped past its lease and continued
-//! would go on publishing. So each publish is preceded by a look at a deadline on a clock that
-//! counts while the process is stopped.
+//! A lease fences the store, not the broker. A relay that was suspended beyond its lease would
+//! continue to publish. So each publish first checks a deadline, on a clock that also runs while
+//! the process is suspended.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,8 +12,8 @@ use outbox_core::Clock;
 
 use crate::limits;
 
-/// A point of [`Clock::boot`] that every successful beat moves ahead. Cheap to clone; clones share
-/// the point.
+/// A time of [`Clock::boot`] that every successful heartbeat advances. Cheap to clone; clones share
+/// it.
 #[derive(Clone)]
 pub(crate) struct Deadline {
     clock: Arc<dyn Clock>,
@@ -21,7 +21,7 @@ pub(crate) struct Deadline {
 }
 
 impl Deadline {
-    /// A deadline for a beat that was sent at `beat_sent`.
+    /// Returns the deadline for a heartbeat that was sent at `beat_sent`.
     pub(crate) fn new(clock: Arc<dyn Clock>, beat_sent: Duration, ttl: Duration) -> Self {
         let deadline = Self {
             clock,
@@ -31,8 +31,8 @@ impl Deadline {
         deadline
     }
 
-    /// A beat that was sent at `beat_sent` came through. Others saw it later than that, and count
-    /// a whole TTL from there, so the margin is on the safe side.
+    /// Records that the heartbeat sent at `beat_sent` has succeeded. Other relays saw it later, and
+    /// count a whole TTL from there, so the margin is safe.
     pub(crate) fn extend(&self, beat_sent: Duration, ttl: Duration) {
         let until = beat_sent + ttl - ttl / limits::LEASE_MARGIN_DIVISOR;
         let micros = u64::try_from(until.as_micros()).unwrap_or(u64::MAX);

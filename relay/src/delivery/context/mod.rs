@@ -51,7 +51,7 @@ pub(crate) struct Context {
     pub abandon: CancellationToken,
     /// The control version last read from the board.
     pub control: watch::Receiver<i64>,
-    /// Rings when there may be something to send.
+    /// Raised by a wake-up notification: there may be something to send.
     pub bell: Signal,
     pub budget: Arc<Budget>,
     pub commons: Arc<Commons>,
@@ -80,7 +80,7 @@ impl Context {
         }
     }
 
-    /// The broker has acknowledged `size` messages of `batch`.
+    /// Records that the broker has acknowledged `size` messages of `batch`.
     pub(crate) fn published(&self, batch: &Batch, size: usize, elapsed: Duration) {
         self.progress.broker_works();
         self.activity.add_sent(size as u64);
@@ -92,7 +92,7 @@ impl Context {
         }
     }
 
-    /// A message is dead.
+    /// Reports a dead message.
     pub(crate) fn died(&self, message: &Pending, attempts: u32, error: &str) {
         let text = format!(
             "message {} (topic {:?}, seq {}) is dead at destination {:?} after {attempts} \
@@ -117,7 +117,8 @@ impl Context {
         self.alerts.count(AlertKind::Dead, &self.name, 1, text);
     }
 
-    /// The broker has dropped messages that nobody is known to have sent before.
+    /// Reports that the broker has dropped messages as duplicates, although no relay is known to
+    /// have sent them.
     pub(crate) fn unexpected_duplicates(&self, first: &Pending, count: u64) {
         let (name, seq) = (&self.name, first.seq);
         self.meters.unexpected.increment(count);
@@ -140,7 +141,7 @@ impl Context {
             .count(AlertKind::UnexpectedDuplicate, name, count, text);
     }
 
-    /// What a page says besides its messages.
+    /// Reports the gaps and the unrouted topics of a page.
     pub(crate) fn saw(&self, page: &Page) {
         self.meters.pages.increment(1);
         self.meters.gaps.set(page.gaps_open as f64);
@@ -179,7 +180,7 @@ impl Context {
             });
     }
 
-    /// One notice for a page, however many topics somebody makes up.
+    /// Sends one notice for a page, however many topics it has.
     fn unrouted(&self, topics: &[Unrouted]) {
         let Some(most) = topics.iter().max_by_key(|topic| topic.count) else {
             return;

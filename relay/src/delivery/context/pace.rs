@@ -68,7 +68,8 @@ impl Schedule {
         self.next = after(began, self.wait());
     }
 
-    /// A poll found nothing. After a wait of a second the next is `idle`, so that the store may sleep.
+    /// A poll found nothing. After a wait of a second the next is `idle`, so that the store may
+    /// sleep.
     fn miss(&mut self) {
         let now = Instant::now();
         self.next = after(now, self.wait());
@@ -108,7 +109,7 @@ pub(crate) struct Polls {
     /// The idle destinations in order. Only the first one has a timer.
     queue: tokio::sync::Mutex<()>,
     rescheduled: Notify,
-    /// Counts the times that every destination was told to read a page.
+    /// Counts how often all destinations were woken to read a page.
     news: Signal,
 }
 
@@ -183,7 +184,7 @@ impl Read {
 pub(crate) struct Pace {
     polls: Arc<Polls>,
     news: Signal,
-    /// The count of news that its last page has covered.
+    /// The count of those wake-ups that its last page has covered.
     seen: u64,
     has_turn: bool,
     /// When it polls for itself, unless it has read before.
@@ -218,7 +219,7 @@ impl Pace {
         self.news.count() > self.seen
     }
 
-    /// Resolves when another destination has news, or it is this one's turn. Cancel-safe.
+    /// Resolves when another destination has found messages, or it is this one's turn. Cancel-safe.
     pub(crate) async fn woken(&mut self) {
         tokio::select! {
             biased;
@@ -269,7 +270,8 @@ impl Pace {
             schedule.announced = through;
         });
         self.polls.news.raise();
-        // Only its own: news that arrived during this read still wake this destination.
+        // Skips only its own wake-up. Those that arrived during this read still wake this
+        // destination.
         self.seen += 1;
     }
 

@@ -161,7 +161,7 @@ impl Delivery {
                     Stage::Loaded { hold: Hold::Parked }
                 }
                 (Some(through), Some(from)) if through >= from => {
-                    // Messages with a due time have no place in the key's order, and were not parked.
+                    // Messages with a due time are outside the key's order, and were not parked.
                     let follows = |m: &Pending| {
                         (from..=through).contains(&m.seq) && m.deliver_after.is_none()
                     };

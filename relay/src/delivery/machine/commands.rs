@@ -43,7 +43,7 @@ impl Delivery {
         let wants_requests = !self.is_halted()
             && self.requests_at.is_some_and(|at| at <= now.at)
             && (self.pinned == 0 || self.waits_for_broker() || !self.turns.has_read);
-        // Requests need the current cursor, which tells what is still to come.
+        // Requests need the current cursor, which shows which messages are still unread.
         let is_owed = !self.ledger.is_empty() && (wants_requests || self.is_halted());
         if self.ledger.is_urgent() || is_many || is_owed || chance.may_settle {
             return Some(self.settle());

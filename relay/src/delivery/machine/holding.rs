@@ -1,4 +1,4 @@
-//! Held messages: those that fail without evidence. Which of them operators hear of, and when.
+//! Held messages, which fail without evidence: which of them are alerted, and when.
 //!
 //! A significant [`Streak`] is an outage if it is at the target where the last message passed, and
 //! does not look like a few bad messages. Otherwise its messages are *stuck*, and alert by id.
@@ -77,7 +77,7 @@ impl Held {
     fn stick(&mut self, rejected: &Rejected, is_declared: bool) {
         let has_room = match self.stuck_in(&rejected.topic) {
             0 => BTreeSet::from_iter(self.stuck.iter().map(|s| &s.topic)).len() < STUCK_MAX,
-            // These wait for one cause, so further ids would tell nothing new.
+            // These wait for one cause, so further IDs would add nothing.
             count if is_declared || self.seqs.len() > STUCK_MAX => count < NAMED_MAX,
             count => count < STUCK_MAX,
         };
@@ -100,7 +100,7 @@ impl Delivery {
         }
     }
 
-    /// Books a failure without evidence. `since` is the message's first failure.
+    /// Records a failure without evidence. `since` is the message's first failure.
     pub(super) fn hold(
         &mut self,
         (message, ticket): (&Pending, Ticket),
@@ -146,7 +146,7 @@ impl Delivery {
         streak.add(rejected, is_declared);
     }
 
-    /// Books that a message has passed at the target.
+    /// Records that a message has passed at the target.
     pub(super) fn passed(&mut self, id: TargetId, now: Now) {
         self.held.last_pass = Some((self.targets.name(id).clone(), now.at));
         self.end_streak(id);
@@ -158,7 +158,7 @@ impl Delivery {
         }
     }
 
-    /// Books that the shared connection works, which shows nothing about unavailable targets.
+    /// Records that the shared connection works, which shows nothing about unavailable targets.
     ///
     /// If its outage has alerted, that alert covers them until they are called again. Otherwise
     /// their own streaks are judged.

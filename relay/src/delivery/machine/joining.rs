@@ -1,4 +1,4 @@
-//! Pipelined calls that fail are booked as one call, after all others have returned.
+//! Pipelined calls that fail are applied as one call, after all others have returned.
 //!
 //! Backoffs, evidence and deferral thus never meet a second call to the same target.
 
@@ -13,7 +13,7 @@ use crate::limits::PUBLISH_PATIENCE;
 
 impl Delivery {
     /// Keeps the result of a pipelined call that has more to report than sent messages. Returns a
-    /// result that is to be booked now.
+    /// result that is to be applied now.
     pub(super) fn keep_if_incomplete(&mut self, returned: Returned, now: Now) -> Option<Returned> {
         self.link.is_quick = false;
         let call = self.calls.get_mut(&returned.call)?;
@@ -36,7 +36,7 @@ impl Delivery {
         None
     }
 
-    /// Books the results that were kept, once no call is without one.
+    /// Applies the results that were kept, once every call has one.
     pub(super) fn book_kept_calls(&mut self, now: Now) -> Result<(), Ended> {
         let arrival = |call: &Call| Some(call.flight.as_ref()?.kept.as_ref()?.0);
         let calls = self

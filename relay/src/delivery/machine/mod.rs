@@ -7,7 +7,8 @@
 //! - `admit`: from pages and delivery records to jobs; `requests`: what operators asked for.
 //! - `calls`: from jobs to calls of the broker; `outcomes`: what their results change.
 //! - `pipeline`: calls that overlap at pipelined targets; `joining`: how those fail as one.
-//! - `lifecycle`: the ways in which a job ends; `overflow`: jobs of a target that has fallen behind.
+//! - `lifecycle`: the ways in which a job ends; `overflow`: jobs of a target that has fallen
+//!   behind.
 //! - `holding`: which failures without evidence are reported.
 //! - `queries`: what the driver may read; `invariants`: what holds after every step.
 
@@ -81,7 +82,7 @@ pub(super) enum Command {
     Settle(Settlement),
 }
 
-/// What the driver knows when it asks for a [`Command`].
+/// What the driver allows when it asks for a [`Command`].
 pub(super) struct Chance {
     /// This destination's share of the relay's memory for a page.
     pub share: PageLimit,
@@ -284,8 +285,8 @@ impl Delivery {
         self.phase = Phase::Running;
     }
 
-    /// Keeps what the next lead needs, if messages wait for the broker. Frees the messages and keys,
-    /// which the next session loads again.
+    /// Keeps what the next lead needs, if messages wait for the broker. Frees the messages and
+    /// keys, which the next session loads again.
     pub fn suspend(mut self) -> Option<Self> {
         if !self.waits_for_broker() || !self.calls.is_empty() {
             return None;
@@ -317,7 +318,7 @@ impl Delivery {
         self.destination.order == Order::Key
     }
 
-    /// Takes in an event, or only the passing of time.
+    /// Applies an event, or only the passing of time.
     pub fn step(&mut self, now: Now, event: Option<Event>) -> Result<(), Ended> {
         let is_page = matches!(event, Some(Event::Paged(_)));
         match event {

@@ -31,7 +31,7 @@ struct Tally {
 }
 
 impl Delivery {
-    /// Books the outcomes of a call.
+    /// Applies the outcomes of a call.
     pub(super) fn published(&mut self, returned: Returned, now: Now) -> Result<(), Ended> {
         if let Some(returned) = self.keep_if_incomplete(returned, now)
             && let Some(call) = self.end_call(returned.call)
@@ -123,7 +123,7 @@ impl Delivery {
                     }
                     self.sent(message, ticket);
                 }
-                // The only target keeps saying "not now": the backlog waits at the cursor.
+                // The only target keeps reporting an outage, so the backlog waits at the cursor.
                 Outcome::Failed(Failure {
                     class: Class::Outage,
                     ..
@@ -253,7 +253,7 @@ impl Delivery {
         now.at + delay.max(asked.unwrap_or_default().min(limits::GIVEN_UP_AFTER))
     }
 
-    /// Books a failure. Returns whether there is evidence that it is the message's own.
+    /// Records a failure. Returns whether there is evidence that it is the message's own.
     fn failed(
         &mut self,
         message: &Pending,

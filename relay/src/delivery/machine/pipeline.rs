@@ -93,8 +93,8 @@ impl Delivery {
             .then_some(ids)
     }
 
-    /// Returns the last unit whose jobs may be sent. A session that ends completes the pages that it
-    /// has begun, because the rest of them would need delivery records.
+    /// Returns the last unit whose jobs may be sent. A session that ends completes the pages that
+    /// it has begun, because the rest of them would need delivery records.
     fn last_unit(&self) -> Option<UnitId> {
         match self.phase {
             Phase::Running => Some(UnitId::MAX),
@@ -128,7 +128,7 @@ impl Delivery {
             busy |= match (goes, is_backlog) {
                 (false, _) => ticket.partition,
                 (true, false) => 0,
-                // A backlog goes in two halves: one is encoded while the other travels.
+                // A backlog is sent in two halves: one is encoded while the other is in flight.
                 (true, true) if ticket.partition & EVEN == 0 => EVEN,
                 (true, true) => !EVEN,
             };

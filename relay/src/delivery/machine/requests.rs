@@ -111,8 +111,8 @@ impl Delivery {
     }
 
     fn resend(&mut self, requested: &Requested, request: i64, now: Now) {
-        // A number no earlier request can have given: a sent message has no row to count in.
-        // Stores keep it as a 32-bit integer with a sign.
+        // The request's ID exceeds every earlier redelivery number. A sent message has no row that
+        // could count them. Stores keep the number as a signed 32-bit integer.
         let raised = request.clamp(1, i64::from(i32::MAX)) as u32;
         let mut row = match &requested.exception {
             None if self.is_still_to_come(requested) => return,
@@ -147,7 +147,7 @@ impl Delivery {
         let target = self.targets.naming.of(&row.topic, row.key.as_deref());
         let target = self.targets.find(&target);
         self.forget(target, row.seq);
-        // The row stays, or the message would pass for one that was sent.
+        // The row stays, or the message would count as sent.
         self.ledger.changes(NO_UNIT).upsert(Exception {
             state: DeliveryState::Discarded,
             next_attempt: None,
@@ -172,14 +172,15 @@ impl Delivery {
         });
     }
 
-    /// A message without a row that will be sent anyway: not read yet, or behind a marker.
+    /// Returns whether a message without a row will be sent anyway: it is unread, or a marker
+    /// covers it.
     fn is_still_to_come(&self, requested: &Requested) -> bool {
         requested.seq > self.cursor
             || key_of(requested).is_some_and(|key| self.keys.covers(&key, requested.seq))
     }
 }
 
-/// How long the next request waits, so that no more are sent in a second than it says.
+/// Returns the pause before the next request, which keeps a resend within its rate.
 fn pause_after(request: &Request) -> Duration {
     let Some(rate) = request.rate else {
         return Duration::ZERO;
@@ -199,7 +200,7 @@ fn key_of(requested: &Requested) -> Option<KeyRef> {
     })
 }
 
-/// The row of a message that was sent: like a dead one that blocks nobody.
+/// Returns a row for a sent message. It is like that of a dead message that blocks no key.
 fn sent(requested: &Requested) -> Exception {
     Exception {
         seq: requested.seq,

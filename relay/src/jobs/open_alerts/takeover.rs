@@ -1,8 +1,8 @@
 //! Resolves the alerts that another relay has fired, or this one before a restart.
 //!
 //! An alert that still applies is fired again, and so becomes this relay's own. A job resolves the
-//! others like its own. A lead cannot: it starts without any trouble, before it has tried its broker.
-//! Its alerts resolve only when the store shows that they are over.
+//! others like its own. A lead cannot: it starts without any trouble, before it has tried its
+//! broker. Its alerts resolve only when the store shows that they are over.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub(super) struct Takeover {
     began: Instant,
 }
 
-/// Who decides whether an alert is over.
+/// What decides whether an alert is over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Judge {
     AnotherRelay,
@@ -160,7 +160,7 @@ pub(super) struct View<'a> {
     alerts: Alerts,
     /// The state of each lead, and how many messages it has sent.
     led: BTreeMap<String, (LeadState, u64)>,
-    /// This relay does what one is enough for.
+    /// This relay runs the jobs that only one relay needs to run.
     speaks: bool,
     is_daemon: bool,
 }
@@ -231,7 +231,7 @@ impl<'a> View<'a> {
                 Some(_) if id.cause().starts_with("reconciliation") => {
                     job(self.relay.reconciling().any(|of| of.destination == name))
                 }
-                // Only the relay that the broker told knows the window.
+                // Only the relay that got the broker's report knows the window.
                 Some(_) if is_brokers_loss(id) && !is_orphan => Judge::AnotherRelay,
                 Some(_) => Judge::Store,
             };

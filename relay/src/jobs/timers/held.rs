@@ -1,8 +1,9 @@
 //! Fires the timers that a round skips because other transactions hold them.
 //!
-//! Busy writers pass a lock from one to the next, so it is never free, and the relay must queue with
-//! them. A forgotten transaction holds it for hours, and waiting would only occupy a connection,
-//! which may be the store's only one. So the relay waits long only for a lock that changes hands.
+//! Busy writers pass a lock from one to the next, so it is never free, and the relay must queue
+//! with them. A forgotten transaction holds it for hours, and waiting would only occupy a
+//! connection, which may be the store's only one. So the relay waits long only for a lock that
+//! changes hands.
 
 use std::collections::HashMap;
 use std::time::Duration;

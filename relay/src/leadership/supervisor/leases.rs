@@ -54,7 +54,7 @@ impl Supervisor<'_> {
                     });
                 }
                 _ => {
-                    // One that was leaving has just given its lease back.
+                    // A lead that was ending has just released its lease.
                     if !led.stop.is_cancelled() {
                         tracing::warn!(
                             target: logger::SUPERVISOR_LEASES,
@@ -276,7 +276,8 @@ impl Led {
         self.context.send_replace(Arc::new(next)).stop.cancel();
     }
 
-    /// A board that was read before our claim shows the epoch before it: that is no loss.
+    /// A board that was read before this relay's claim shows the previous epoch. The lease is not
+    /// lost then.
     fn still_ours(&self, row: &LeaseRow, instance: &str) -> bool {
         let epoch = self.epoch.load(Ordering::Acquire);
         epoch == 0

@@ -1,5 +1,5 @@
-//! Connections that can neither be many nor last: whoever connects and says nothing must not use up the
-//! files that the process may open.
+//! Bounds the number of connections and their idle time, so that silent clients cannot exhaust the
+//! file descriptors.
 
 use std::collections::VecDeque;
 use std::io;
@@ -18,28 +18,28 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use crate::limits::{HTTP_ACCEPT_PAUSE, HTTP_GIVE_WAY, HTTP_STALL_MAX};
 use crate::logger;
 
-/// A listener whose oldest connections give way when there are too many: those that are held open by somebody who says
-/// nothing keep nobody from asking whether the process lives.
+/// A listener that evicts its oldest connections when there are too many, so that idle clients
+/// cannot block a health check.
 pub(crate) struct BoundedListener {
     listener: TcpListener,
     room: Arc<Semaphore>,
-    /// How each connection is told to go, oldest first.
+    /// The token that evicts each connection, oldest first.
     open: VecDeque<Weak<CancellationToken>>,
 }
 
-/// A connection that ends when nothing of an answer has been sent for [`HTTP_STALL_MAX`]: it brings no
-/// request, brings it too slowly, or does not take its answer.
+/// A connection that ends when no response bytes were sent for [`HTTP_STALL_MAX`]. Its client sends
+/// no request, sends it too slowly, or does not read the response.
 pub(crate) struct BoundedStream {
     stream: TcpStream,
     deadline: Pin<Box<Sleep>>,
-    /// Somebody else needs its place.
+    /// Resolves when a new connection needs its slot.
     given_up: Pin<Box<WaitForCancellationFutureOwned>>,
     _open: Arc<CancellationToken>,
     _permit: OwnedSemaphorePermit,
 }
 
 impl BoundedListener {
-    /// With at most so many connections at a time.
+    /// Allows at most `connections_max` concurrent connections.
     pub(crate) fn new(listener: TcpListener, connections_max: usize) -> Self {
         Self {
             listener,
@@ -48,8 +48,8 @@ impl BoundedListener {
         }
     }
 
-    /// A place for one more: the oldest connection has to go. One that nobody reads from or writes to, for its request waits,
-    /// does not notice; then the next one has to.
+    /// Returns a slot for a new connection, evicting the oldest if necessary. A connection whose
+    /// request is waiting does no I/O and cannot notice that, so the next one is then evicted too.
     async fn place(&mut self) -> Option<OwnedSemaphorePermit> {
         self.open.retain(|open| open.strong_count() > 0);
         while self.room.available_permits() == 0
@@ -58,7 +58,7 @@ impl BoundedListener {
             if let Some(oldest) = oldest.upgrade() {
                 oldest.cancel();
             }
-            // Nobody else takes places, so one that was free is so still.
+            // Only this listener takes slots, so one that became free stays free.
             let _ = timeout(HTTP_GIVE_WAY, self.room.acquire()).await;
         }
         self.room.clone().acquire_owned().await.ok()
@@ -107,7 +107,7 @@ impl BoundedStream {
         }
     }
 
-    /// What `polled` is, or an error when it is over with this connection.
+    /// Returns `polled`, or an error if the connection has stalled or was evicted.
     fn in_time<T>(
         &mut self,
         polled: Poll<io::Result<T>>,
@@ -206,7 +206,7 @@ mod tests {
         for _ in 0..=HTTP_CONNECTIONS_MAX {
             clients.push(TcpStream::connect(addr).await.expect("connected"));
             let (mut stream, _) = listener.accept().await;
-            // As a server does that waits for a request.
+            // Like a server that waits for a request.
             served.push(tokio::spawn(async move { stream.read_u8().await }));
         }
         let oldest = served.remove(0).await.expect("no panic");
@@ -223,7 +223,7 @@ mod tests {
             clients.push(TcpStream::connect(addr).await.expect("connected"));
             let (mut stream, _) = listener.accept().await;
             match nth {
-                // As a server does whose answer takes long.
+                // Like a server whose response takes long.
                 0..3 => waiting.push(stream),
                 _ => served.push(tokio::spawn(async move { stream.read_u8().await })),
             }

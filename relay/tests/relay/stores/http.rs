@@ -1,4 +1,4 @@
-//! Rings, readiness and metrics of many stores. Sockets need real time.
+//! Wake-up notifications, readiness and metrics of many stores. Sockets need real time.
 
 use std::net::SocketAddr;
 use std::time::Duration;

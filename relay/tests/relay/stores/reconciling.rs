@@ -55,7 +55,8 @@ fn schedule(fleet: &mut Fleet) -> Events {
     events
 }
 
-/// Takes the events, and checks that each of `count` stores was compared once, alone and to the end.
+/// Takes the events, and checks that each of `count` stores was compared once, alone and to the
+/// end.
 fn take_round(events: &Events, count: usize) -> Vec<(usize, usize)> {
     let events = std::mem::take(&mut *events.lock().expect("no panic"));
     let mut stores: Vec<_> = events

@@ -1,4 +1,4 @@
-//! A broker that does what a test tells it, and checks what the relay tells it.
+//! A broker that follows a test's script, and checks the relay's batches.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -17,11 +17,11 @@ pub enum Fate {
     Accept,
     Transient,
     Permanent,
-    /// It says it failed, but it was stored.
+    /// The broker reports a failure, but has stored it.
     Timeout,
-    /// Its place takes none for now.
+    /// Its target is unavailable.
     Held,
-    /// Whatever comes from here on is not taken: the connection broke.
+    /// The connection drops, so neither it nor any later message is stored.
     Cut,
     /// The same, but this one was stored.
     Lost,
@@ -48,7 +48,7 @@ pub struct State {
     pub calls: u64,
     pub outage: bool,
     pub fenced: bool,
-    /// It says of every message that it has it already.
+    /// It reports every message as a duplicate.
     pub swallows: bool,
     pub latency: Duration,
     /// Added to an overlapping call.
@@ -139,8 +139,8 @@ impl ScriptedBroker {
         self.state().stored.iter().map(|s| s.seq).collect()
     }
 
-    /// First deliveries of each key that were stored out of order. Late and scheduled ones have
-    /// no place in it.
+    /// Returns the first deliveries of each key that were stored out of order. Late and scheduled
+    /// ones have no order.
     pub fn out_of_order(&self) -> Vec<(Seq, Seq)> {
         let mut highest: BTreeMap<KeyRef, Seq> = BTreeMap::new();
         let mut seen = HashSet::new();

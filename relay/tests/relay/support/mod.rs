@@ -1,4 +1,4 @@
-//! A bed for the relay: store and broker in memory, time that tests own.
+//! The relay's test bed: a store and a broker in memory, and virtual time.
 
 pub mod broker;
 pub mod session;
@@ -232,8 +232,8 @@ impl Bed {
             .await;
     }
 
-    /// Waits for a condition. The time between two looks is the runtime's own, which is paused: it
-    /// jumps to the next timer, whosever it is, and nobody waits.
+    /// Polls until a condition holds. The runtime's time is paused and jumps to the next timer, so
+    /// no real time passes.
     pub async fn until(&self, what: &str, condition: impl Fn() -> bool) {
         let began = Instant::now();
         while !condition() {

@@ -40,7 +40,7 @@ pub struct Rows {
     pub resend_rate: Option<u32>,
 }
 
-/// Is told the name of a call, and answers which seqs commit right before it.
+/// Takes the name of a call, and returns the seqs that commit just before it.
 pub type Meanwhile = Box<dyn FnMut(&str) -> Vec<Seq> + Send>;
 
 #[derive(Default)]
@@ -55,19 +55,19 @@ pub struct Tables {
     /// When each relay last visited, and how long that is valid.
     pub visits: BTreeMap<String, (DateTime<Utc>, Duration)>,
     next_request: i64,
-    /// Of everybody.
+    /// The calls of all relays.
     pub calls: u64,
     pub settles: u64,
     pub most_rows: usize,
-    /// What each round of house-keeping was asked for.
+    /// The arguments of each round of maintenance.
     pub rounds: Vec<Maintenance>,
-    /// The next so many of them leave something undone.
+    /// The next N rounds leave work undone.
     pub undone: u32,
-    /// Rows that house-keeping finds in the default partition.
+    /// Rows that maintenance finds in the default partition.
     pub default_rows: u64,
     /// What others do between two calls of a session.
     pub meanwhile: Option<Meanwhile>,
-    /// The next so many calls of a session fail.
+    /// The next N calls of a session fail.
     pub broken: u32,
     /// The next N polls never return, as on a connection to a silent server.
     pub silent_polls: u32,
@@ -81,16 +81,16 @@ pub struct Tables {
     pub down: bool,
     /// No page that reaches this seq can be read.
     pub damaged: Option<Seq>,
-    /// `open` fails for good.
+    /// `open` fails permanently.
     pub foreign: bool,
     pub refused_settles: u64,
     /// It has a clock of its own, as a server has.
     pub tells_time: bool,
     /// Relays that leave stay on the board.
     pub keeps_leavers: bool,
-    /// What relays say of themselves, each time that they do.
+    /// Every status report of the relays.
     pub reports: Vec<RelayReport>,
-    /// Beats of these relays hang.
+    /// The heartbeats of these relays hang.
     pub silent: BTreeSet<String>,
     timers: Vec<(DateTime<Utc>, Message)>,
     /// An open transaction has locked all timers.
@@ -113,7 +113,7 @@ pub struct MemoryStore {
 }
 
 impl MemoryStore {
-    /// As when a backup is written back: seqs behind `last` are taken again.
+    /// Simulates a restore from a backup: seqs after `last` are used again.
     pub fn set_back(&self, destination: &str, last: Seq) {
         let mut tables = self.tables();
         tables.log.truncate(last as usize);
@@ -181,7 +181,7 @@ impl MemoryStore {
         self.tables().timers.push((due, message));
     }
 
-    /// As if somebody had written its row by hand, and wrongly.
+    /// Makes the row invalid, as a faulty manual insert would.
     pub fn spoil(&self, seq: Seq) {
         match &mut self.tables().log[seq as usize - 1] {
             Slot::Committed(message) => message.unreadable = Some("its headers are odd".into()),
@@ -281,7 +281,7 @@ impl Tables {
         outbox_core::age(self.began[seq as usize - 1], now)
     }
 
-    /// Whether no destination covers `message`, and `counter` is the one of them that says so.
+    /// Returns whether no destination covers `message`, and `counter` is the one that reports it.
     pub fn counts_unrouted(&self, message: &Pending, counter: &str) -> bool {
         let covered = |rows: &Rows| message.covered_by(&rows.config.patterns);
         let first = self.destinations.keys().next().map(String::as_str);
@@ -295,7 +295,7 @@ impl Tables {
         }
     }
 
-    /// Somebody calls, which may fail.
+    /// Counts a call, and injects its faults.
     pub fn call(&mut self, name: &str) -> Result<(), StoreError> {
         self.calls += 1;
         let commits = self.meanwhile.as_mut().map(|commits| commits(name));

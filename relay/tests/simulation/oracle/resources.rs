@@ -95,7 +95,8 @@ fn first_troubles(case: &Case) -> BTreeMap<usize, Millis> {
     troubles
 }
 
-/// Returns whether `seq` was enqueued after a call had found the broker unreachable, as it is at `at`.
+/// Returns whether `seq` was enqueued after a call had found the broker unreachable, as it is at
+/// `at`.
 fn waits_at_the_cursor(case: &Case, seq: Seq, at: Millis) -> bool {
     let spells = case.plan.spells.iter();
     let mut outages =

@@ -1,4 +1,5 @@
-//! Nothing is lost or invented, requests take effect, no stale epoch settles, and everything drains.
+//! Nothing is lost or invented, requests take effect, no stale epoch settles, and everything
+//! drains.
 
 use outbox_core::{DeliveryState, RequestAction, Seq};
 

@@ -45,7 +45,7 @@ pub struct Planned {
     pub due: Option<Millis>,
     /// Attempts that each broker fails.
     pub failures: usize,
-    /// The relay that is rung at the commit.
+    /// The relay that gets a wake-up notification at the commit.
     pub rings: Option<usize>,
 }
 
@@ -143,7 +143,8 @@ impl Plan {
         }
     }
 
-    /// Two relays and six stores: a busy store, rings, a scheduled message and a server's outage.
+    /// Two relays and six stores: a busy store, wake-up notifications, a scheduled message and a
+    /// server's outage.
     pub fn sample() -> Self {
         let stream = (19_000..35_000).step_by(100);
         let mut messages: Vec<_> = stream.map(|at| Planned::plain(0, 0, at)).collect();

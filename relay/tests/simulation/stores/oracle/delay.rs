@@ -91,13 +91,15 @@ impl Judge<'_> {
         }
     }
 
-    /// Returns when the owner of `store` last sent a message, if that was in its latest wake before `at`.
+    /// Returns when the owner of `store` last sent a message, if that was in its latest wake before
+    /// `at`.
     fn last_traffic(&self, store: usize, at: Millis) -> Option<Millis> {
         let mut connections = self.trace.connections.iter();
         let wake = connections.rfind(|c| !c.is_visit && c.store == store && c.from <= at)?;
         let mut publishes = self.trace.publishes.iter();
         let last = publishes.rfind(|p| p.store == store && p.from <= at && !p.stored.is_empty())?;
-        // A relay that is rung delivers for the owner, which then does not see the traffic.
+        // A relay that gets a wake-up notification delivers for the owner, which then does not see
+        // the traffic.
         let before = wake.from.saturating_sub(VISIT_INTERVAL)..=wake.from;
         let is_rung = |m: &Planned| {
             m.store == store && m.rings == Some(wake.process.relay) && before.contains(&m.ends)
@@ -148,7 +150,8 @@ impl Judge<'_> {
     fn waits(&self, incident: &Incident, store: usize) -> Vec<Span> {
         let (plan, Incident { from, until, kind }) = (self.plan, *incident);
         if !self.affects(incident, store) {
-            // The first visits that hang take their server's share, and can delay the relays' meeting.
+            // The first visits that hang take their server's share, and can delay the relays'
+            // meeting.
             let hangs = matches!(
                 kind,
                 Kind::Store(_, Ailment::Hanging)
