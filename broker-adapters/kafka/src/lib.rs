@@ -29,6 +29,9 @@ mod producer;
 mod publish;
 mod reader;
 mod shelf;
+#[cfg(test)]
+#[path = "../tests/simulation/mod.rs"]
+mod simulation;
 mod source;
 mod work;
 

@@ -6,11 +6,11 @@
 //! - `dialer`, `tls`, `sasl`: how a connection is opened.
 //! - `connection`: framing and version negotiation.
 
+mod checkout;
 mod cluster;
 mod connection;
 mod dialer;
 mod leaders;
-mod line;
 mod node;
 mod sasl;
 pub(crate) mod tls;
@@ -19,9 +19,9 @@ use proto_kafka::ResponseError;
 use proto_kafka::messages::TopicName;
 use proto_kafka::protocol::StrBytes;
 
+pub(crate) use checkout::Line;
 pub(crate) use cluster::{Cluster, NodeId, Topic};
 pub(crate) use dialer::Dialer;
-pub(crate) use line::Line;
 use node::Node;
 pub(crate) use sasl::Login;
 

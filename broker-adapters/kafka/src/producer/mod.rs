@@ -8,17 +8,15 @@
 //! - `sequences`: idempotence; `limits`: sizes that were rejected; `targets`: what the relay sees.
 
 mod batch;
-mod book;
 mod classify;
 mod encode;
 mod limits;
+mod outcomes;
 mod overlap;
 mod route;
 mod send;
 mod sequences;
 mod targets;
-#[cfg(test)]
-mod tests;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;

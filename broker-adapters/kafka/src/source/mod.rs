@@ -1,8 +1,8 @@
 //! Consumes as a member of a group, which shares the partitions among all its members.
 
 mod assigned;
-mod behind;
 mod member;
+mod reread;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,8 +17,8 @@ use rdkafka::{Offset, TopicPartitionList};
 
 use crate::options::Options;
 use assigned::Assigned;
-use behind::Behind;
 use member::{Member, Shared};
+use reread::Behind;
 
 /// Timeout of a request to a broker.
 const PATIENCE: Duration = Duration::from_secs(5);

@@ -18,6 +18,9 @@ use crate::oauth::Tokens;
 use crate::options::Options;
 use crate::reader::{self, Client, code};
 
+/// Users filter the log output by this name, so it does not follow the module's path.
+const LOGGER: &str = "outbox_kafka::source::behind";
+
 /// Timeout of one poll.
 const POLL: Duration = Duration::from_millis(100);
 
@@ -118,7 +121,7 @@ fn take(
             Some(Err(error)) if code(&error) == Code::AutoOffsetReset => break,
             // librdkafka reconnects by itself, and a denied request about the unused group does not
             // matter.
-            Some(Err(error)) => tracing::debug!(%error, "read error; continuing"),
+            Some(Err(error)) => tracing::debug!(target: LOGGER, %error, "read error; continuing"),
             None => {}
         }
         if records.is_empty() && began.elapsed() > PATIENCE {

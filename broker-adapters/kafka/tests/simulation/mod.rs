@@ -1,7 +1,7 @@
 //! The producer in front of a simulated cluster, where the test decides each response.
 
 mod cluster;
-mod simulation;
+mod random_faults;
 
 use std::sync::Arc;
 
