@@ -2,10 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use outbox_core::{CheckError, Fence};
+use outbox_core::CheckError;
 
-use crate::client::Error;
-use crate::once::Transactions;
 use crate::options::Options;
 use crate::producer::topic_problem;
 
@@ -30,23 +28,4 @@ pub(crate) async fn check_cluster(options: &Options) -> Result<(), CheckError> {
         topic.map_err(|error| CheckError::Unavailable(problem(error)))?;
     }
     Ok(())
-}
-
-/// Checks that the cluster has transactions. That registers a transactional ID, and writes nothing.
-///
-/// # Errors
-/// `Unfit` if it has none.
-pub(crate) async fn check_transactions(options: &Options) -> Result<(), CheckError> {
-    let fence = Fence {
-        incarnation: "check".into(),
-        destination: "transactions".into(),
-        epoch: 0,
-    };
-    match Transactions::begin(&mut options.cluster(), &fence).await {
-        Ok(_) => Ok(()),
-        Err(Error::Unsupported(text)) => Err(CheckError::Unfit(format!(
-            "exactly_once requires transactions, which this broker does not support: {text}"
-        ))),
-        Err(error) => Err(CheckError::Unavailable(error.to_string())),
-    }
 }

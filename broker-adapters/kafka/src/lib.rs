@@ -1,24 +1,33 @@
 //! Publishes to Apache Kafka and compatible brokers, and consumes from them.
 //!
-//! - `options`: from an address to checked options.
-//! - `publish`: the [`Broker`]; `once`: the same in transactions, for `exactly_once = true`.
-//! - `producer`: the rounds in which both publish a batch; `work` knows what may go.
-//! - `client`: connections, logins and metadata; `admin` and `check` use it too.
-//! - `format`: messages as records, and back; `partitioner`: a key's partition.
-//! - `avro`: payloads encoded with a registry's schemas.
-//! - `oauth`: tokens for SASL/OAUTHBEARER and Amazon MSK; `http`: what it shares with `avro`.
+//! Publishing uses this crate's own client. Reading uses librdkafka.
 //!
-//! Reading uses librdkafka:
+//! # Layers
+//! A module imports only from the rows below its own. A test checks the code against this table.
 //!
-//! - `source`: the [`Source`], a member of a consumer group.
-//! - `shelf`: all that topics hold, for reconciliation.
-//! - `reader`: consumers outside a group.
+//! | modules | purpose |
+//! |---|---|
+//! | `source`, `shelf` | The [`Source`] in a consumer group, and topic scans for reconciliation |
+//! | `once` | The [`Broker`] with transactions, for `exactly_once = true` |
+//! | `publish` | The [`Broker`] without transactions |
+//! | `check` | Whether a cluster accepts the login, and has the topics |
+//! | `producer` | The rounds in which both brokers publish a batch |
+//! | `options` | From an address to validated options, and from those to the clients |
+//! | `admin`, `reader` | Requests about topics, and consumers outside a group |
+//! | `client` | Connections, logins and metadata |
+//! | `oauth` | Tokens for SASL/OAUTHBEARER and Amazon MSK |
+//! | `format`, `avro` | Messages as records, and payloads in a registry's schemas |
+//! | `work` | The outcome of each message of a batch, and which may be sent next |
+//! | `partitioner`, `compression` | A key's partition, and a record batch's codec |
+//! | `backoff`, `choice`, `http` | Short retries, options with fixed values, and HTTP errors |
 
 mod admin;
 mod avro;
 mod backoff;
 mod check;
+mod choice;
 mod client;
+mod compression;
 mod format;
 mod http;
 mod oauth;
@@ -114,5 +123,13 @@ impl Endpoint for KafkaAddress {
         }
         let options = self.options().map_err(|error| error.to_string())?;
         admin::create_test_topic(&mut options.cluster(), &name).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_manual_has_every_option() {
+        outbox_broker_kit::testing::expect_manual(&super::ADAPTER, include_str!("kafka.md"));
     }
 }

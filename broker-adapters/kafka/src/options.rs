@@ -8,14 +8,13 @@ use outbox_core::Targets;
 use rdkafka::ClientConfig;
 
 use crate::avro::{self, Avro};
-use crate::client::{Cluster, Dialer, Login};
+use crate::choice::one_of;
+use crate::client::{CLIENT_ID, Cluster, Dialer, Login};
+use crate::compression::Compression;
 use crate::format::{Converters, Format};
 use crate::oauth::{MSK_IAM, OAUTHBEARER, Provider, Tokens};
 use crate::partitioner::Partitioner;
-use crate::producer::Compression;
 
-/// The `client.id`, to which quotas can apply.
-pub(crate) const CLIENT_ID: &str = "outbox";
 /// Kafka's default port.
 const PORT: u16 = 9092;
 /// Longest name of a topic, in Kafka.
@@ -373,21 +372,6 @@ fn positions(address: &Address) -> Result<String, AddressError> {
     }
 }
 
-/// Returns the value that the option names, or the first of `known`.
-pub(crate) fn one_of<T: Copy>(
-    address: &Address,
-    option: &str,
-    known: &[(&str, T)],
-) -> Result<T, AddressError> {
-    let value = address.option(option).unwrap_or(known[0].0);
-    let found = known.iter().find(|(name, _)| *name == value);
-    found.map(|(_, value)| *value).ok_or_else(|| {
-        let names: Vec<&str> = known.iter().map(|(name, _)| *name).collect();
-        let names = names.join(", ");
-        address.error(format!("{option} must be one of {names}, not {value:?}"))
-    })
-}
-
 /// Kafka's rules for names of topics.
 fn expect_topic(name: &str) -> Result<(), String> {
     let legal = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-');
@@ -470,10 +454,5 @@ mod tests {
             let error = error.to_string();
             assert!(error.contains(part) && !error.contains("hush"), "{error}");
         }
-    }
-
-    #[test]
-    fn the_manual_has_every_option() {
-        outbox_broker_kit::testing::expect_manual(&crate::ADAPTER, include_str!("kafka.md"));
     }
 }

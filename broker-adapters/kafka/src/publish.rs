@@ -72,8 +72,8 @@ impl Broker for KafkaBroker {
     }
 
     async fn deliver(&self, batch: &Batch, _attempt: Attempt) -> Response {
-        let encoded = Encoded::new(batch, &self.options).await;
-        let mut call = Call::new(encoded.work(&self.options));
+        let encoded = Encoded::new(batch, self.options.avro.as_ref()).await;
+        let mut call = Call::new(encoded.work(&self.options.naming, self.options.positions()));
         let (mut producer, stopped) = publish(&self.producer, &mut call).await;
         self.targets.update(producer.response(call, stopped))
     }

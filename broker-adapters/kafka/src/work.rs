@@ -4,7 +4,11 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 
 use outbox_broker_kit::Naming;
-use outbox_core::{Answer, Batch, Class, Failure, KeyRef, Outcome, Pending, Stopped};
+use outbox_core::{Answer, Batch, Class, Failure, KeyRef, Outcome, Pending, Seq, Stopped};
+use uuid::Uuid;
+
+/// Identifies a message by its seq, its redelivery number and its ID.
+pub(crate) type Identity = (Seq, u32, Uuid);
 
 pub(crate) fn failure(class: Class, text: impl Into<String>) -> Failure {
     let text = text.into();

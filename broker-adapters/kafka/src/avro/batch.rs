@@ -7,6 +7,7 @@ use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use outbox_broker_kit::Naming;
 use outbox_core::{Batch, Class, KeyRef, Outcome, Pending};
 use tokio::time::Instant;
 
@@ -15,7 +16,6 @@ use super::cache::Subject;
 use super::codec::{Unfit, Versions, is_framed};
 use super::datum::Datum;
 use super::misfit::Misfit;
-use crate::options::Options;
 use crate::work::{Work, failure};
 
 /// The media type of an encoded payload.
@@ -39,10 +39,10 @@ pub(crate) struct Encoded<'a> {
 type Payloads = Vec<Option<Result<Bytes, Unfit>>>;
 
 impl<'a> Encoded<'a> {
-    /// Returns `batch` unchanged if `options` name no registry.
-    pub async fn new(batch: &'a Batch, options: &Options) -> Self {
+    /// Returns `batch` unchanged without a registry.
+    pub async fn new(batch: &'a Batch, avro: Option<&Avro>) -> Self {
         let (mut encoded, mut withheld) = (Cow::Borrowed(batch), Vec::new());
-        if let Some(avro) = &options.avro {
+        if let Some(avro) = avro {
             let (subjects, began) = (by_subject(avro, batch), Instant::now());
             let encode = |(name, numbers): &(String, Vec<usize>)| {
                 encode_subject(
@@ -71,8 +71,9 @@ impl<'a> Encoded<'a> {
         }
     }
 
-    pub fn work(&'a self, options: &'a Options) -> Work<'a> {
-        Work::new(&self.batch, &options.naming, options.positions()).withholding(&self.withheld)
+    /// Takes the arguments of [`Work::new`].
+    pub fn work(&'a self, naming: &'a Naming, reserved: &str) -> Work<'a> {
+        Work::new(&self.batch, naming, reserved).withholding(&self.withheld)
     }
 }
 

@@ -12,8 +12,7 @@ use proto_kafka::messages::{
 use proto_kafka::protocol::{Decodable, Encodable, HeaderVersion, Request, SegmentedBuf};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 
-use super::Error;
-use crate::options::CLIENT_ID;
+use super::{CLIENT_ID, Error};
 
 /// The metadata of 100,000 partitions takes about 5 MB.
 const RESPONSE_BYTES_MAX: u32 = 64 << 20;

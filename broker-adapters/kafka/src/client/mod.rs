@@ -25,6 +25,9 @@ pub(crate) use dialer::Dialer;
 use node::Node;
 pub(crate) use sasl::Login;
 
+/// The `client.id`, to which quotas can apply.
+pub(crate) const CLIENT_ID: &str = "outbox";
+
 /// Why a request got no response.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum Error {

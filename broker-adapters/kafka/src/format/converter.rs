@@ -8,7 +8,7 @@ use outbox_broker_kit::{Address, AddressError, OptionHelp};
 use outbox_core::{Class, Failure, KEY_TYPE_HEADER};
 
 use super::expand::{Nulls, expand};
-use crate::options::one_of;
+use crate::choice::one_of;
 use crate::work::failure;
 
 /// What the schema of a `uuid` column adds to that of a string.

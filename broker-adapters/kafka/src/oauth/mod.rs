@@ -22,7 +22,6 @@ use rdkafka::error::KafkaError;
 use rdkafka::producer::{DeliveryResult, ProducerContext};
 use rdkafka::types::RDKafkaErrorCode as Code;
 
-use crate::reader::code;
 pub(crate) use provider::{MSK_IAM, OAUTHBEARER, Provider};
 
 /// Timeout for getting one token.
@@ -198,7 +197,7 @@ impl Tokens {
 
     /// Discards the cached token if `error` is a failed login.
     pub fn discard_if_rejected(&self, error: &KafkaError) {
-        if code(error) == Code::Authentication {
+        if error.rdkafka_error_code() == Some(Code::Authentication) {
             self.discard();
         }
     }

@@ -17,9 +17,9 @@ use crate::admin::{self, DEFAULT_REPLICAS};
 use crate::backoff::Backoff;
 use crate::client::Cluster;
 use crate::options::Options;
-use crate::producer::{Identity, outage};
+use crate::producer::outage;
 use crate::reader::{self, Client};
-use crate::work::Work;
+use crate::work::{Identity, Work};
 
 /// How long one read may take. A longer topic is read in several calls.
 const READ_TIMEOUT: Duration = Duration::from_secs(7);

@@ -13,17 +13,19 @@ mod transactions;
 use std::sync::{Arc, Once, Weak};
 
 use async_trait::async_trait;
-use outbox_core::{Answer, Attempt, Batch, Broker, Capabilities, CheckError, Response, Targets};
+use outbox_core::{
+    Answer, Attempt, Batch, Broker, Capabilities, CheckError, Fence, Response, Targets,
+};
 use tokio::sync::Mutex;
 
-pub(crate) use transactions::Transactions;
-
 use crate::avro::Encoded;
-use crate::check::{check, check_transactions};
+use crate::check::check;
+use crate::client::Error;
 use crate::options::Options;
 use crate::producer::Call;
 use crate::publish::CurrentTargets;
 use publisher::Publisher;
+use transactions::Transactions;
 
 /// A Kafka cluster where no message is stored twice.
 pub(crate) struct OnceBroker {
@@ -73,12 +75,31 @@ impl Broker for OnceBroker {
             let sweep = || drop(tokio::spawn(sweep(Arc::downgrade(&self.publisher))));
             self.sweeper.call_once(sweep);
         }
-        let encoded = Encoded::new(batch, &self.options).await;
+        let encoded = Encoded::new(batch, self.options.avro.as_ref()).await;
         let mut publisher = self.publisher.lock().await;
-        let mut call = Call::new(encoded.work(&self.options));
+        let mut call = Call::new(encoded.work(&self.options.naming, self.options.positions()));
         let stopped = publisher.publish(&mut call).await.err();
         self.targets
             .update(publisher.producer.response(call, stopped))
+    }
+}
+
+/// Checks that the cluster has transactions. That registers a transactional ID, and writes nothing.
+///
+/// # Errors
+/// `Unfit` if it has none.
+async fn check_transactions(options: &Options) -> Result<(), CheckError> {
+    let fence = Fence {
+        incarnation: "check".into(),
+        destination: "transactions".into(),
+        epoch: 0,
+    };
+    match Transactions::begin(&mut options.cluster(), &fence).await {
+        Ok(_) => Ok(()),
+        Err(Error::Unsupported(text)) => Err(CheckError::Unfit(format!(
+            "exactly_once requires transactions, which this broker does not support: {text}"
+        ))),
+        Err(error) => Err(CheckError::Unavailable(error.to_string())),
     }
 }
 

@@ -6,7 +6,7 @@ use outbox_core::limits::UNSETTLED_MAX;
 use outbox_core::{Pending, Seq, Stopped};
 use uuid::Uuid;
 
-use crate::producer::Identity;
+use crate::work::Identity;
 
 /// The first byte of a record. Any other value comes from a newer release.
 const VERSION: u8 = 1;

@@ -8,10 +8,10 @@ use outbox_log_broker::batch::{HEADER_BYTES, HeaderBlock};
 
 use super::batch::{Builder, Records};
 use super::sequences::{Unconfirmed, default_expiry, order_key};
-use super::{Call, Identity, Producer, Queue};
+use super::{Call, Producer, Queue};
 use crate::client::NodeId;
 use crate::format::Encoded;
-use crate::work::Work;
+use crate::work::{Identity, Work};
 
 /// The usual size of a record's headers and framing, to size a buffer.
 const RECORD_OVERHEAD: usize = 320;

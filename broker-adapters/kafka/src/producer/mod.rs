@@ -27,12 +27,11 @@ use outbox_core::{Fence, Response, Stopped, Targets};
 use proto_kafka::messages::InitProducerIdRequest;
 use tokio::time::Instant;
 
-pub(crate) use batch::Compression;
 pub(crate) use classify::topic_problem;
 pub(crate) use encode::Outgoing;
 pub(crate) use overlap::publish;
 pub(crate) use route::Queue;
-pub(crate) use sequences::{Identity, Partition, ProducerId};
+pub(crate) use sequences::{Partition, ProducerId};
 
 use crate::backoff::Backoff;
 use crate::client::{Cluster, Error, NodeId, result};

@@ -13,17 +13,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use chrono::{DateTime, Utc};
 use outbox_broker_kit::partition::murmur2;
+use outbox_core::Pending;
 use outbox_core::limits::UNSETTLED_MAX;
-use outbox_core::{Pending, Seq};
 use uuid::Uuid;
+
+use crate::work::Identity;
 
 /// How long a batch without a result is kept. It covers the election of a new leader.
 const UNCONFIRMED_AGE_MAX: Duration = Duration::from_secs(60);
 /// With more partitions than this, a new epoch frees their sequence numbers.
 const PARTITIONS_MAX: usize = 100_000;
-
-/// Identifies a message by its seq, its redelivery number and its ID.
-pub(crate) type Identity = (Seq, u32, Uuid);
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct Partition {

@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout_at};
 use super::codec::Versions;
 use super::lock;
 use super::registry::Registry;
-use crate::producer::Identity;
+use crate::work::Identity;
 
 /// A schema in use is read again at this age, in the background.
 const REFRESH_AFTER: Duration = Duration::from_secs(20);
