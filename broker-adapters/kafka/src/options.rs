@@ -245,7 +245,7 @@ impl Options {
 
     /// Returns the configuration of a consumer that is assigned its partitions, joins no group, and
     /// commits nothing.
-    pub fn onlooker(&self) -> ClientConfig {
+    pub fn standalone_consumer(&self) -> ClientConfig {
         let mut config = self.client();
         config
             // librdkafka requires a group ID before it reads. No broker learns of this group.

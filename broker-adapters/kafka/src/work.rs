@@ -103,7 +103,7 @@ impl<'a> Work<'a> {
     }
 
     /// Marks those of `numbers` that were sent as unsent, because their transaction was aborted.
-    pub fn take_back(&mut self, numbers: &[usize]) {
+    pub fn roll_back(&mut self, numbers: &[usize]) {
         for &number in numbers {
             self.outcomes[number].take_if(|outcome| matches!(outcome, Outcome::Sent { .. }));
         }
@@ -187,7 +187,7 @@ mod tests {
         work.sent(0, false);
         work.failed(2, failed());
         assert_eq!(work.left(), [1, 4]);
-        work.take_back(&[0]);
+        work.roll_back(&[0]);
         assert_eq!(work.left(), [0, 1, 4]);
         // The first message was not sent after all, so the failure of the third is not reported.
         assert!(

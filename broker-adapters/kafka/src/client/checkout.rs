@@ -20,7 +20,7 @@ const PROBE_AFTER: Duration = Duration::from_secs(1);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Dropping it closes the connection.
-pub(crate) struct Line {
+pub(crate) struct Checkout {
     pub(super) session: Session,
     pub(super) dialer: Arc<Dialer>,
     /// Identifies the node, which uses it to count its checked-out connections.
@@ -30,7 +30,7 @@ pub(crate) struct Line {
     pub(super) silences: u32,
 }
 
-impl Line {
+impl Checkout {
     /// Sends the request that `request` builds for the newest of `versions` that the broker
     /// supports.
     pub async fn call<R: Request>(

@@ -19,7 +19,7 @@ use proto_kafka::ResponseError;
 use proto_kafka::messages::TopicName;
 use proto_kafka::protocol::StrBytes;
 
-pub(crate) use checkout::Line;
+pub(crate) use checkout::Checkout;
 pub(crate) use cluster::{Cluster, NodeId, Topic};
 pub(crate) use dialer::Dialer;
 use node::Node;

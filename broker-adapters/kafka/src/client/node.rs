@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::dialer::{Dialer, Session};
-use super::{Error, Line};
+use super::{Checkout, Error};
 
 /// Azure drops connections silently after 240 s without traffic.
 const IDLE_MAX: Duration = Duration::from_secs(180);
@@ -29,7 +29,7 @@ pub(crate) struct Node {
     pub(super) address: Option<String>,
     /// The connections without a request.
     idle: Vec<Session>,
-    /// Each [`Line`] has a clone.
+    /// Each [`Checkout`] has a clone.
     lender: Arc<()>,
     /// When the newest connection was begun. It replaces those that were due for renewal then.
     renewed_at: Instant,
@@ -196,15 +196,15 @@ impl Node {
         versions: RangeInclusive<i16>,
         request: impl FnOnce(i16) -> R,
     ) -> Result<R::Response, Error> {
-        let mut line = self.lend()?;
-        let response = line.call(versions, request).await;
-        self.take_back(line, response.as_ref().err());
+        let mut checkout = self.check_out()?;
+        let response = checkout.call(versions, request).await;
+        self.check_in(checkout, response.as_ref().err());
         response
     }
 
     /// Lends the connection that was used or opened last, so that spare ones fall out of use.
-    pub fn lend(&mut self) -> Result<Line, Error> {
-        Ok(Line {
+    pub fn check_out(&mut self) -> Result<Checkout, Error> {
+        Ok(Checkout {
             session: self.idle.pop().ok_or_else(|| self.unavailable())?,
             dialer: self.dialer.clone(),
             lender: self.lender.clone(),
@@ -215,19 +215,19 @@ impl Node {
 
     /// Takes a connection back after its request. An `error` also closes the idle connections,
     /// which have probably ended too.
-    pub fn take_back(&mut self, line: Line, error: Option<&Error>) {
-        if !Arc::ptr_eq(&line.lender, &self.lender) {
+    pub fn check_in(&mut self, checkout: Checkout, error: Option<&Error>) {
+        if !Arc::ptr_eq(&checkout.lender, &self.lender) {
             return;
         }
         let Some(error) = error else {
-            self.idle.push(line.session);
+            self.idle.push(checkout.session);
             (self.heard_at, self.failure, self.silences) = (Instant::now(), None, 0);
             self.responded_at = Some(self.heard_at);
             return;
         };
         self.disconnect();
         if let Error::Unavailable(_) = error {
-            (self.failure, self.silences) = (Some(error.clone()), line.silences + 1);
+            (self.failure, self.silences) = (Some(error.clone()), checkout.silences + 1);
         }
     }
 }

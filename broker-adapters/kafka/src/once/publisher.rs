@@ -105,9 +105,9 @@ impl Publisher {
                 (Ok(None), Some(journal)) => journal.positions.add(&position),
                 (Err(_), Some(journal)) => {
                     journal.unconfirmed = position.messages.into_iter().collect();
-                    call.work.take_back(&numbers);
+                    call.work.roll_back(&numbers);
                 }
-                _ => call.work.take_back(&numbers),
+                _ => call.work.roll_back(&numbers),
             }
             ended?;
         }

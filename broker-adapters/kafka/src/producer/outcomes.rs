@@ -25,7 +25,7 @@ const NO_KEY: &str =
 
 impl Producer {
     /// Applies the response to one request. Returns why a batch was not stored, if one was not.
-    pub(super) fn book(
+    pub(super) fn apply_response(
         &mut self,
         call: &mut Call<'_>,
         node: NodeId,
@@ -67,7 +67,7 @@ impl Producer {
             let (topic, partition) = (&batch.queue.topic, &batch.queue.partition);
             let by_name = results.get(&(&*topic.name, Uuid::nil(), partition.index));
             let booked = match by_name.or(results.get(&("", topic.id, partition.index))) {
-                Some(response) => self.book_batch(call, batch, response),
+                Some(response) => self.apply_result(call, batch, response),
                 None => {
                     let text = "the broker's response does not mention it".to_owned();
                     self.retry(call, partition, text.clone());
@@ -109,7 +109,7 @@ impl Producer {
         Err(Stopped::Outage(DISCONNECTED.to_owned()))
     }
 
-    fn book_batch(
+    fn apply_result(
         &mut self,
         call: &mut Call<'_>,
         batch: &Outgoing,

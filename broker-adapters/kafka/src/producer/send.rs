@@ -11,7 +11,7 @@ use proto_kafka::messages::{ProduceRequest, ProduceResponse, TransactionalId};
 use tokio::time::Instant;
 
 use super::{Call, Outgoing, Producer};
-use crate::client::{Error, Line, NodeId, text, topic_name};
+use crate::client::{Checkout, Error, NodeId, text, topic_name};
 
 /// How long a leader first waits for its replicas, while other partitions' messages wait too. The
 /// batch is then sent again with twice the time, and not stored twice.
@@ -31,7 +31,7 @@ const NEWEST_TRANSACTIONAL: i16 = 11;
 pub(super) struct Request {
     node: NodeId,
     generation: u64,
-    line: Result<Line, Error>,
+    checkout: Result<Checkout, Error>,
     batches: Vec<Outgoing>,
     timeout_ms: i32,
     /// The broker's previous request ended its connection. Requests that were in flight together
@@ -68,11 +68,11 @@ impl Request {
             None if has_ids => WITH_TOPIC_IDS,
             _ => NEWEST_TRANSACTIONAL,
         };
-        let line = self.line.as_mut().map_err(|error| error.clone())?;
+        let checkout = self.checkout.as_mut().map_err(|error| error.clone())?;
         let request = |version| {
             request(version, &self.batches, transactional_id).with_timeout_ms(self.timeout_ms)
         };
-        line.call(3..=newest, request).await
+        checkout.call(3..=newest, request).await
     }
 }
 
@@ -115,7 +115,7 @@ impl Producer {
         let request = |(node, batches)| Request {
             node,
             generation: self.cluster.generation,
-            line: self.cluster.listed(node).and_then(|node| node.lend()),
+            checkout: self.cluster.listed(node).and_then(|node| node.check_out()),
             batches,
             timeout_ms: self
                 .timeouts
@@ -140,8 +140,8 @@ impl Producer {
                 // Its offsets and sequence numbers are those of the previous cluster.
                 response = Err(Error::unlisted(id));
             }
-            if let (Ok(node), Ok(line)) = (self.cluster.listed(id), request.line) {
-                node.take_back(line, response.as_ref().err());
+            if let (Ok(node), Ok(checkout)) = (self.cluster.listed(id), request.checkout) {
+                node.check_in(checkout, response.as_ref().err());
                 node.throttle(response.as_ref().map_or(0, |r| r.throttle_time_ms));
             }
             if response.as_ref().is_ok_and(has_timed_out) {
@@ -149,7 +149,7 @@ impl Producer {
                 self.timeouts.insert(id, (raised, Instant::now()));
             }
             let was_probe = self.holds_any(&batches);
-            let booked = self.book(call, id, &batches, response, request.follows_a_drop);
+            let booked = self.apply_response(call, id, &batches, response, request.follows_a_drop);
             if was_probe && self.holds_any(&batches) {
                 call.probe_time = call.probe_time.max(responses.took);
             }

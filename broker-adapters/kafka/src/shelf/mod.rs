@@ -23,7 +23,7 @@ use crate::options::Options;
 use reader::Reader;
 
 /// Timeout of a request to a broker.
-const PATIENCE: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Only requests metadata and offsets. A producer polls itself, which keeps its token fresh.
 type Client = ThreadedProducer<Tokens>;
@@ -143,7 +143,7 @@ impl Look for Topic {
 /// Returns the end offset of each partition of `topic`.
 fn ends(client: &Client, topic: &str) -> Result<BTreeMap<i32, i64>, SourceError> {
     let client = client.client();
-    let metadata = client.fetch_metadata(Some(topic), PATIENCE);
+    let metadata = client.fetch_metadata(Some(topic), REQUEST_TIMEOUT);
     let metadata = metadata.map_err(outage)?;
     let found = metadata.topics().iter().find(|found| found.name() == topic);
     if let Some(error) = found.and_then(|found| found.error()) {
@@ -156,7 +156,7 @@ fn ends(client: &Client, topic: &str) -> Result<BTreeMap<i32, i64>, SourceError>
     let partitions = found.into_iter().flat_map(|found| found.partitions());
     partitions
         .map(|partition| {
-            let marks = client.fetch_watermarks(topic, partition.id(), PATIENCE);
+            let marks = client.fetch_watermarks(topic, partition.id(), REQUEST_TIMEOUT);
             Ok((partition.id(), marks.map_err(outage)?.1))
         })
         .collect()

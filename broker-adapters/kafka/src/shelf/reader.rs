@@ -12,7 +12,7 @@ use rdkafka::message::{BorrowedMessage, Message};
 use rdkafka::types::RDKafkaErrorCode as Code;
 use rdkafka::{Offset, TopicPartitionList};
 
-use super::{PATIENCE, outage};
+use super::{REQUEST_TIMEOUT, outage};
 use crate::format::Format;
 use crate::options::Options;
 use crate::reader::{self, Client, code};
@@ -23,7 +23,7 @@ const POLL: Duration = Duration::from_millis(100);
 const SILENCE_MAX: Duration = Duration::from_secs(20);
 /// How long an open transaction may hide the records after it, and how often that is checked.
 const OPEN_MAX: Duration = Duration::from_secs(20);
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const OPEN_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) struct Reader {
     consumer: Client,
@@ -56,7 +56,7 @@ impl Reader {
         retention: Option<Retention>,
         since: Option<DateTime<Utc>>,
     ) -> Result<Self, SourceError> {
-        let consumer = reader::open(&options.onlooker(), &options.tokens);
+        let consumer = reader::open(&options.standalone_consumer(), &options.tokens);
         let consumer = consumer.map_err(SourceError::Outage)?;
         let mut left = BTreeMap::new();
         for (&number, &end) in ends {
@@ -87,11 +87,11 @@ impl Reader {
     }
 
     pub fn next(&mut self, max_bytes: usize) -> Result<Page, SourceError> {
-        let (mut page, mut bytes, mut heard) = (Page::default(), 0, Instant::now());
+        let (mut page, mut bytes, mut responded_at) = (Page::default(), 0, Instant::now());
         while bytes < max_bytes && !self.topic.left.is_empty() {
             match self.consumer.poll(POLL) {
                 None if !page.records.is_empty() => break,
-                None if heard.elapsed() > SILENCE_MAX => {
+                None if responded_at.elapsed() > SILENCE_MAX => {
                     let name = &self.topic.name;
                     let text =
                         format!("reading topic {name:?} returned no records for {SILENCE_MAX:?}");
@@ -101,11 +101,11 @@ impl Reader {
                 Some(Ok(message)) => {
                     bytes += message.payload_len() + message.key_len();
                     self.topic.take(&self.consumer, &message, &mut page)?;
-                    heard = Instant::now();
+                    responded_at = Instant::now();
                 }
                 Some(Err(KafkaError::PartitionEOF(number))) => {
                     self.topic.left.remove(&number);
-                    heard = Instant::now();
+                    responded_at = Instant::now();
                 }
                 Some(Err(error)) => match code(&error) {
                     // Retention has deleted the next records.
@@ -194,7 +194,7 @@ fn seek(
         let added = list.add_partition_offset(topic, number, Offset::Offset(time));
         added.ok()?;
     }
-    let found = consumer.offsets_for_times(list, PATIENCE).ok()?;
+    let found = consumer.offsets_for_times(list, REQUEST_TIMEOUT).ok()?;
     let found = found
         .elements()
         .into_iter()
@@ -220,7 +220,7 @@ fn first_held(
 ) -> Result<i64, SourceError> {
     let began = Instant::now();
     loop {
-        let marks = consumer.fetch_watermarks(topic, partition, PATIENCE);
+        let marks = consumer.fetch_watermarks(topic, partition, REQUEST_TIMEOUT);
         let (first, readable) = marks.map_err(outage)?;
         if readable >= end {
             return Ok(first);
@@ -231,7 +231,7 @@ fn first_held(
                  transaction has been open for {OPEN_MAX:?}"
             )));
         }
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(OPEN_CHECK_INTERVAL);
     }
 }
 

@@ -6,16 +6,16 @@ use outbox_core::{Record, SourceError, Stretch, TopicPartition};
 
 /// The most prefetched key and payload bytes of one partition. Beyond this, the partition is
 /// paused.
-const AHEAD_BYTES_MAX: usize = 2 * 1024 * 1024;
+const PREFETCH_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// The partitions of the latest assignment.
 #[derive(Debug, Default)]
 pub(super) struct Assigned {
     /// How many assignments there have been.
     pub count: u64,
-    pub partitions: BTreeMap<TopicPartition, Ahead>,
+    pub partitions: BTreeMap<TopicPartition, Prefetch>,
     /// The polling thread has a partition to seek or to resume.
-    pub has_wishes: bool,
+    pub has_requests: bool,
     /// Why there is no assignment.
     pub problem: Option<String>,
     /// Every broker was down, and none has responded since.
@@ -24,7 +24,7 @@ pub(super) struct Assigned {
 
 /// The position and the prefetched records of one partition.
 #[derive(Debug)]
-pub(super) struct Ahead {
+pub(super) struct Prefetch {
     /// The assignment since which it has been this member's without a break.
     pub since: u64,
     pub reading: Reading,
@@ -48,7 +48,7 @@ pub(super) enum Reading {
 
 impl Reading {
     /// Returns the offset before which every record was returned or skipped.
-    fn place(self) -> Option<i64> {
+    fn position(self) -> Option<i64> {
         match self {
             Self::Nowhere => None,
             Self::Wanted(offset) | Self::From(offset) | Self::Lost { offset, .. } => Some(offset),
@@ -63,23 +63,25 @@ impl Assigned {
         self.count += 1;
         let mut before = std::mem::take(&mut self.partitions);
         for of in partitions {
-            let mut ahead = before.remove(&of).unwrap_or_else(|| Ahead::new(self.count));
-            ahead.is_paused = false;
-            if let Reading::From(offset) = ahead.reading {
-                ahead.want(offset);
+            let mut prefetch = before
+                .remove(&of)
+                .unwrap_or_else(|| Prefetch::new(self.count));
+            prefetch.is_paused = false;
+            if let Reading::From(offset) = prefetch.reading {
+                prefetch.want(offset);
             }
-            self.partitions.insert(of, ahead);
+            self.partitions.insert(of, prefetch);
         }
-        (self.has_wishes, self.problem, self.is_cut_off) = (true, None, false);
+        (self.has_requests, self.problem, self.is_cut_off) = (true, None, false);
     }
 
     /// Resets the position of a partition, so that the consumer can start at any offset.
     pub fn begin(&mut self, of: &TopicPartition) {
-        if let Some(ahead) = self.partitions.get_mut(of) {
-            let is_paused = ahead.is_paused;
-            *ahead = Ahead {
+        if let Some(prefetch) = self.partitions.get_mut(of) {
+            let is_paused = prefetch.is_paused;
+            *prefetch = Prefetch {
                 is_paused,
-                ..Ahead::new(ahead.since)
+                ..Prefetch::new(prefetch.since)
             };
         }
     }
@@ -94,16 +96,20 @@ impl Assigned {
         bytes_max: usize,
     ) -> Result<Option<Stretch>, SourceError> {
         let nothing = Some(Stretch::new(offset, Vec::new()));
-        let Some(ahead) = self.partitions.get_mut(from) else {
+        let Some(prefetch) = self.partitions.get_mut(from) else {
             return Ok(nothing);
         };
-        if ahead.reading.place().is_some_and(|place| offset < place) {
+        if prefetch
+            .reading
+            .position()
+            .is_some_and(|position| offset < position)
+        {
             return Ok(None);
         }
-        match ahead.reading {
+        match prefetch.reading {
             Reading::From(_) => {
-                let stretch = ahead.take(offset, bytes_max);
-                self.has_wishes |= ahead.is_paused && !ahead.is_full();
+                let stretch = prefetch.take(offset, bytes_max);
+                self.has_requests |= prefetch.is_paused && !prefetch.is_full();
                 Ok(Some(stretch))
             }
             Reading::Lost {
@@ -111,20 +117,20 @@ impl Assigned {
                 first,
                 end,
             } if lost == offset => {
-                ahead.reading = Reading::Nowhere;
+                prefetch.reading = Reading::Nowhere;
                 Err(SourceError::OffsetOutOfRange { offset, first, end })
             }
             Reading::Wanted(wanted) if wanted == offset => Ok(nothing),
             _ => {
-                ahead.want(offset);
-                self.has_wishes = true;
+                prefetch.want(offset);
+                self.has_requests = true;
                 Ok(nothing)
             }
         }
     }
 }
 
-impl Ahead {
+impl Prefetch {
     fn new(since: u64) -> Self {
         Self {
             since,
@@ -136,7 +142,7 @@ impl Ahead {
     }
 
     pub fn is_full(&self) -> bool {
-        self.bytes >= AHEAD_BYTES_MAX
+        self.bytes >= PREFETCH_BYTES_MAX
     }
 
     /// Appends the next record. Returns whether it was kept.
@@ -218,11 +224,11 @@ mod tests {
 
     /// Acts as the polling thread: completes the seek, and adds some records.
     fn read_on(assigned: &mut Assigned, offset: i64, count: i64) {
-        let ahead = assigned.partitions.get_mut(&orders()).expect("assigned");
-        assert_eq!(ahead.reading, Reading::Wanted(offset));
-        ahead.reading = Reading::From(offset);
+        let prefetch = assigned.partitions.get_mut(&orders()).expect("assigned");
+        assert_eq!(prefetch.reading, Reading::Wanted(offset));
+        prefetch.reading = Reading::From(offset);
         for offset in offset..offset + count {
-            assert!(ahead.push(record(offset)));
+            assert!(prefetch.push(record(offset)));
         }
     }
 

@@ -26,22 +26,22 @@ use crate::reader::code;
 
 /// How long the thread waits for records before it checks for other work.
 const POLL: Duration = Duration::from_millis(50);
-const PATIENCE: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(super) type Client = BaseConsumer<Ears>;
+pub(super) type Client = BaseConsumer<Callbacks>;
 
 /// What the thread and the source share.
 pub(super) struct Shared {
     assigned: Mutex<Assigned>,
     /// Counts the new records, seeks and assignments.
-    pub news: watch::Sender<u64>,
+    pub changes: watch::Sender<u64>,
 }
 
 impl Default for Shared {
     fn default() -> Self {
         Self {
             assigned: Mutex::default(),
-            news: watch::Sender::new(0),
+            changes: watch::Sender::new(0),
         }
     }
 }
@@ -51,8 +51,8 @@ impl Shared {
         lock(&self.assigned)
     }
 
-    pub fn tell(&self) {
-        self.news.send_modify(|news| *news += 1);
+    pub fn notify(&self) {
+        self.changes.send_modify(|changes| *changes += 1);
     }
 }
 
@@ -74,7 +74,7 @@ impl Member {
         let config = with_files_read(&options.consumer(group));
         let client = config
             .map_err(KafkaError::ClientCreation)?
-            .create_with_context(Ears(shared.clone(), options.tokens.clone()));
+            .create_with_context(Callbacks(shared.clone(), options.tokens.clone()));
         let client: Arc<Client> = Arc::new(client?);
         let stop = Arc::new(AtomicBool::new(false));
         let (polled, stopped, format) = (client.clone(), stop.clone(), options.format);
@@ -137,16 +137,16 @@ impl Drop for Member {
 /// Seeks and resumes the partitions that the consumer has requested.
 fn serve(client: &Client, shared: &Shared) {
     let mut assigned = shared.assigned();
-    if !std::mem::take(&mut assigned.has_wishes) {
+    if !std::mem::take(&mut assigned.has_requests) {
         return;
     }
     let (mut seeks, mut resumed) = (Vec::new(), TopicPartitionList::new());
-    for (of, ahead) in &mut assigned.partitions {
-        if let Reading::Wanted(offset) = ahead.reading {
+    for (of, prefetch) in &mut assigned.partitions {
+        if let Reading::Wanted(offset) = prefetch.reading {
             seeks.push((of.clone(), offset));
         }
-        if ahead.is_paused && !ahead.is_full() {
-            ahead.is_paused = false;
+        if prefetch.is_paused && !prefetch.is_full() {
+            prefetch.is_paused = false;
             resumed.add_partition(&of.topic, of.partition);
         }
     }
@@ -157,20 +157,20 @@ fn serve(client: &Client, shared: &Shared) {
     for (of, offset) in seeks {
         let reading = seek(client, &of, offset);
         let mut assigned = shared.assigned();
-        let ahead = assigned.partitions.get_mut(&of);
-        match (ahead, reading) {
+        let prefetch = assigned.partitions.get_mut(&of);
+        match (prefetch, reading) {
             // The consumer may have requested another offset meanwhile.
-            (Some(ahead), Ok(reading)) if ahead.reading == Reading::Wanted(offset) => {
-                ahead.reading = reading;
+            (Some(prefetch), Ok(reading)) if prefetch.reading == Reading::Wanted(offset) => {
+                prefetch.reading = reading;
                 drop(assigned);
-                shared.tell();
+                shared.notify();
             }
             (Some(_), Err(error)) => {
                 tracing::debug!(
                     %error, topic = &*of.topic, of.partition, offset,
                     "cannot seek yet"
                 );
-                assigned.has_wishes = true;
+                assigned.has_requests = true;
             }
             _ => {}
         }
@@ -179,11 +179,11 @@ fn serve(client: &Client, shared: &Shared) {
 
 fn seek(client: &Client, of: &TopicPartition, offset: i64) -> Result<Reading, KafkaError> {
     let (topic, partition) = (&*of.topic, of.partition);
-    let (first, end) = client.fetch_watermarks(topic, partition, PATIENCE)?;
+    let (first, end) = client.fetch_watermarks(topic, partition, REQUEST_TIMEOUT)?;
     if !(first..=end).contains(&offset) {
         return Ok(Reading::Lost { offset, first, end });
     }
-    client.seek(topic, partition, Offset::Offset(offset), PATIENCE)?;
+    client.seek(topic, partition, Offset::Offset(offset), REQUEST_TIMEOUT)?;
     Ok(Reading::From(offset))
 }
 
@@ -194,23 +194,23 @@ fn poll(client: &Client, shared: &Shared, format: Format) {
             let record = format.decode(&message);
             let mut assigned = shared.assigned();
             assigned.is_cut_off = false;
-            let Some(ahead) = assigned.partitions.get_mut(&record.partition) else {
+            let Some(prefetch) = assigned.partitions.get_mut(&record.partition) else {
                 return;
             };
             let of = record.partition.clone();
-            let is_new = ahead.push(record);
-            if ahead.is_full() && !ahead.is_paused {
+            let is_new = prefetch.push(record);
+            if prefetch.is_full() && !prefetch.is_paused {
                 let mut paused = TopicPartitionList::new();
                 paused.add_partition(&of.topic, of.partition);
-                ahead.is_paused = client.pause(&paused).is_ok();
+                prefetch.is_paused = client.pause(&paused).is_ok();
             }
             drop(assigned);
             if is_new {
-                shared.tell();
+                shared.notify();
             }
         }
         Some(Err(error)) if code(&error) == Code::AutoOffsetReset => {
-            if let Err(error) = begin_again(client, shared) {
+            if let Err(error) = reassign(client, shared) {
                 shared.assigned().problem = Some(error.to_string());
             }
         }
@@ -229,18 +229,18 @@ fn poll(client: &Client, shared: &Shared, format: Format) {
 
 /// Reassigns all partitions, because one has stalled at an offset that is out of range. Each then
 /// seeks again, which checks its offset.
-fn begin_again(client: &Client, shared: &Shared) -> Result<(), KafkaError> {
+fn reassign(client: &Client, shared: &Shared) -> Result<(), KafkaError> {
     let list = client.assignment()?;
     from_the_beginning(&list);
     client.assign(&list)?;
     let mut assigned = shared.assigned();
-    for ahead in assigned.partitions.values_mut() {
-        ahead.is_paused = false;
-        if let Reading::From(offset) = ahead.reading {
-            ahead.want(offset);
+    for prefetch in assigned.partitions.values_mut() {
+        prefetch.is_paused = false;
+        if let Reading::From(offset) = prefetch.reading {
+            prefetch.want(offset);
         }
     }
-    assigned.has_wishes = true;
+    assigned.has_requests = true;
     Ok(())
 }
 
@@ -254,9 +254,9 @@ fn from_the_beginning(list: &TopicPartitionList) {
 }
 
 /// Receives rebalances and errors from librdkafka, in the polling thread.
-pub(super) struct Ears(Arc<Shared>, Tokens);
+pub(super) struct Callbacks(Arc<Shared>, Tokens);
 
-impl ClientContext for Ears {
+impl ClientContext for Callbacks {
     const ENABLE_REFRESH_OAUTH_TOKEN: bool = true;
 
     fn generate_oauth_token(&self, config: Option<&str>) -> Result<OAuthToken, Box<dyn Error>> {
@@ -275,7 +275,7 @@ impl ClientContext for Ears {
     }
 }
 
-impl ConsumerContext for Ears {
+impl ConsumerContext for Callbacks {
     fn pre_rebalance(&self, _: &BaseConsumer<Self>, rebalance: &Rebalance<'_>) {
         if let Rebalance::Assign(list) = rebalance {
             from_the_beginning(list);
@@ -291,7 +291,7 @@ impl ConsumerContext for Ears {
                     partition: element.partition(),
                 });
                 self.0.assigned().assign(own.collect());
-                self.0.tell();
+                self.0.notify();
             }
             // Other members may own lost partitions until the next assignment. After a normal
             // revocation, this member continues.

@@ -18,10 +18,10 @@ use rdkafka::{Offset, TopicPartitionList};
 use crate::options::Options;
 use assigned::Assigned;
 use member::{Member, Shared};
-use reread::Behind;
+use reread::Rereader;
 
 /// Timeout of a request to a broker.
-const PATIENCE: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the first assignment may take before the consumer gets an outage.
 const ASSIGNED_WITHIN: Duration = Duration::from_secs(15);
 
@@ -33,29 +33,29 @@ pub(crate) struct KafkaSource {
     /// `None` until the first call of [`Source::partitions`].
     member: Mutex<Option<Member>>,
     /// Rereads records that the member has passed.
-    behind: Behind,
-    told: Mutex<Told>,
+    rereader: Rereader,
+    reported: Mutex<Reported>,
     /// The change count at which [`Source::changed`] last returned.
     seen: AtomicU64,
 }
 
 /// What [`Source::partitions`] last returned.
 #[derive(Default)]
-struct Told {
+struct Reported {
     assignment: u64,
     partitions: BTreeSet<TopicPartition>,
 }
 
-impl Told {
+impl Reported {
     /// Takes the partitions of `now`, except those that were revoked and reassigned since the last
     /// call. The consumer must drop those once, because another member may have advanced them.
     /// Returns whether any were left out.
-    fn tell(&mut self, now: &Assigned) -> bool {
+    fn update(&mut self, now: &Assigned) -> bool {
         let last = std::mem::replace(&mut self.assignment, now.count);
         let stays =
             |of: &TopicPartition, since: u64| since <= last || !self.partitions.contains(of);
         let own = now.partitions.iter();
-        let own = own.filter(|(of, ahead)| stays(of, ahead.since));
+        let own = own.filter(|(of, prefetch)| stays(of, prefetch.since));
         self.partitions = own.map(|(of, _)| of.clone()).collect();
         self.partitions.len() < now.partitions.len()
     }
@@ -64,12 +64,12 @@ impl Told {
 impl KafkaSource {
     pub fn new(options: Options, group: &str) -> Self {
         Self {
-            behind: Behind::new(&options),
+            rereader: Rereader::new(&options),
             options,
             group: group.to_owned(),
             shared: Arc::default(),
             member: Mutex::default(),
-            told: Mutex::default(),
+            reported: Mutex::default(),
             seen: AtomicU64::new(0),
         }
     }
@@ -106,8 +106,8 @@ impl Source for KafkaSource {
                 .map(|member| *none = Some(member)),
         };
         started.map_err(|error| SourceError::Outage(error.to_string()))?;
-        let mut news = self.shared.news.subscribe();
-        let assigned = news.wait_for(|_| self.shared.assigned().count > 0);
+        let mut changes = self.shared.changes.subscribe();
+        let assigned = changes.wait_for(|_| self.shared.assigned().count > 0);
         if tokio::time::timeout(ASSIGNED_WITHIN, assigned)
             .await
             .is_err()
@@ -117,11 +117,11 @@ impl Source for KafkaSource {
                 .unwrap_or_else(|| "the consumer group has not assigned partitions".to_owned());
             return Err(SourceError::Outage(problem));
         }
-        let mut told = lock(&self.told);
-        if told.tell(&self.shared.assigned()) {
-            self.shared.tell();
+        let mut reported = lock(&self.reported);
+        if reported.update(&self.shared.assigned()) {
+            self.shared.notify();
         }
-        Ok(told.partitions.iter().cloned().collect())
+        Ok(reported.partitions.iter().cloned().collect())
     }
 
     async fn committed(&self, _group: &str, of: &TopicPartition) -> Result<i64, SourceError> {
@@ -130,11 +130,11 @@ impl Source for KafkaSource {
         self.ask(move |client| {
             let mut list = TopicPartitionList::new();
             list.add_partition(&of.topic, of.partition);
-            let committed = client.committed_offsets(list, PATIENCE)?;
+            let committed = client.committed_offsets(list, REQUEST_TIMEOUT)?;
             match committed.elements().first().map(|element| element.offset()) {
                 Some(Offset::Offset(offset)) => Ok(offset),
                 _ => Ok(client
-                    .fetch_watermarks(&of.topic, of.partition, PATIENCE)?
+                    .fetch_watermarks(&of.topic, of.partition, REQUEST_TIMEOUT)?
                     .0),
             }
         })
@@ -147,11 +147,11 @@ impl Source for KafkaSource {
         offset: i64,
         max_bytes: usize,
     ) -> Result<Stretch, SourceError> {
-        let ahead = self.shared.assigned().take(from, offset, max_bytes)?;
-        if let Some(stretch) = ahead {
+        let prefetch = self.shared.assigned().take(from, offset, max_bytes)?;
+        if let Some(stretch) = prefetch {
             return Ok(stretch);
         }
-        let read = self.behind.fetch(from, offset, max_bytes).await;
+        let read = self.rereader.fetch(from, offset, max_bytes).await;
         if let Err(SourceError::OffsetOutOfRange { offset, end, .. }) = &read
             && offset > end
         {
@@ -162,12 +162,12 @@ impl Source for KafkaSource {
     }
 
     async fn changed(&self) {
-        let (mut news, seen) = (
-            self.shared.news.subscribe(),
+        let (mut changes, seen) = (
+            self.shared.changes.subscribe(),
             self.seen.load(Ordering::Acquire),
         );
         // The sender lives as long as we do.
-        if let Ok(now) = news.wait_for(|&now| now > seen).await {
+        if let Ok(now) = changes.wait_for(|&now| now > seen).await {
             self.seen.fetch_max(*now, Ordering::AcqRel);
         }
     }
@@ -177,7 +177,7 @@ impl Source for KafkaSource {
         self.ask(move |client| {
             let mut left = 0;
             for (of, next) in next {
-                let (_, end) = client.fetch_watermarks(&of.topic, of.partition, PATIENCE)?;
+                let (_, end) = client.fetch_watermarks(&of.topic, of.partition, REQUEST_TIMEOUT)?;
                 left += u64::try_from(end - next).unwrap_or_default();
             }
             Ok(Some(left))
@@ -217,7 +217,7 @@ impl Source for KafkaSource {
         let member = lock(&self.member).take();
         // Leaving the group spares the other members the session timeout.
         let _ = tokio::task::spawn_blocking(move || member.map(Member::leave)).await;
-        self.behind.close().await;
+        self.rereader.close().await;
     }
 }
 

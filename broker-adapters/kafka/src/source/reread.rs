@@ -12,7 +12,7 @@ use rdkafka::error::KafkaError;
 use rdkafka::types::RDKafkaErrorCode as Code;
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 
-use super::{PATIENCE, lock};
+use super::{REQUEST_TIMEOUT, lock};
 use crate::format::Format;
 use crate::oauth::Tokens;
 use crate::options::Options;
@@ -24,7 +24,7 @@ const LOGGER: &str = "outbox_kafka::source::behind";
 /// Timeout of one poll.
 const POLL: Duration = Duration::from_millis(100);
 
-pub(super) struct Behind {
+pub(super) struct Rereader {
     config: ClientConfig,
     tokens: Tokens,
     format: Format,
@@ -32,9 +32,9 @@ pub(super) struct Behind {
     client: Arc<Mutex<Option<Client>>>,
 }
 
-impl Behind {
+impl Rereader {
     pub fn new(options: &Options) -> Self {
-        let mut config = options.onlooker();
+        let mut config = options.standalone_consumer();
         // The requested records exist already. A broker that waited for more would delay the next
         // partition.
         config.set("fetch.wait.max.ms", "10");
@@ -82,7 +82,7 @@ fn read(
     bytes_max: usize,
 ) -> Result<Stretch, SourceError> {
     let (topic, partition) = (&*from.topic, from.partition);
-    let marks = client.fetch_watermarks(topic, partition, PATIENCE);
+    let marks = client.fetch_watermarks(topic, partition, REQUEST_TIMEOUT);
     let (first, end) = marks.map_err(outage)?;
     if !(first..=end).contains(&offset) {
         return Err(SourceError::OffsetOutOfRange { offset, first, end });
@@ -124,8 +124,8 @@ fn take(
             Some(Err(error)) => tracing::debug!(target: LOGGER, %error, "read error; continuing"),
             None => {}
         }
-        if records.is_empty() && began.elapsed() > PATIENCE {
-            let text = format!("the read returned no records for {PATIENCE:?}");
+        if records.is_empty() && began.elapsed() > REQUEST_TIMEOUT {
+            let text = format!("the read returned no records for {REQUEST_TIMEOUT:?}");
             return Err(SourceError::Outage(text));
         }
     }
