@@ -13,7 +13,7 @@ use serde::Serialize;
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
-use super::place::LogPlace;
+use super::log::LogPlace;
 use super::plan::{Plan, PlannedOrder};
 use super::process::{DESTINATION, Process};
 use super::sabotage::Sabotage;

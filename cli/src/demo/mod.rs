@@ -14,7 +14,7 @@
 mod incident;
 mod ledger;
 mod live;
-mod place;
+mod log;
 mod plan;
 mod process;
 mod report;
@@ -38,7 +38,7 @@ use crate::exit::{Exit, Problem};
 use crate::output::Output;
 use crate::store::StoreUrl;
 use ledger::verdict;
-use place::LogPlace;
+use log::LogPlace;
 use plan::Plan;
 use shop::{Names, Shop};
 use story::Story;

@@ -14,7 +14,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::place::LogPlace;
+use super::log::LogPlace;
 use super::sabotage::Sabotage;
 use super::shop::{Names, Shop};
 use crate::exit::{Exit, Problem};

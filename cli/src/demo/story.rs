@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::ledger::{Entry, Ledgers};
-use super::place::LogPlace;
+use super::log::LogPlace;
 use super::plan::{Plan, PlannedOrder};
 use super::process::{DESTINATION, Process};
 use super::sabotage::Sabotage;

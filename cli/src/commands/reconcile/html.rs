@@ -8,7 +8,7 @@ use std::path::Path;
 
 use outbox_reconcile::{LedgerReport, Verdict};
 
-use super::told::{self, time};
+use super::text::{self, time};
 use super::verdict::Found;
 use crate::exit::{Exit, Problem};
 use crate::output::{line, thousands};
@@ -112,11 +112,11 @@ fn problem_class(name: &str, count: u64) -> &'static str {
 fn counts(found: Found<'_>) -> String {
     let outbox = found.outbox_counts();
     let ledgers = found.report.ledgers.iter();
-    let ledgers = ledgers.map(|ledger| counts_row(&ledger.name, &told::counts(ledger)));
+    let ledgers = ledgers.map(|ledger| counts_row(&ledger.name, &text::counts(ledger)));
     format!(
         "<h2>Committed</h2>{}<h2>Arrived</h2>{}",
         counts_table(&outbox, [counts_row("outbox", &outbox)]),
-        counts_table(&told::counts(&LedgerReport::default()), ledgers)
+        counts_table(&text::counts(&LedgerReport::default()), ledgers)
     )
 }
 

@@ -4,7 +4,7 @@
 mod html;
 mod ledgers;
 mod scheduled;
-mod told;
+mod text;
 mod verdict;
 
 use outbox_core::Admin;
@@ -178,7 +178,7 @@ async fn finish(
     output: Output,
 ) -> Result<Exit, Problem> {
     if !output.json {
-        let text = told::report(said.found(args), &said.verdict_text(args));
+        let text = text::report(said.found(args), &said.verdict_text(args));
         output.emit(&said, |_| hints::usable(&text, settings))?;
     }
     let mut exit = said.exit(args);
@@ -192,7 +192,7 @@ async fn finish(
     }
     if output.json || said.resent.is_some() {
         let when = resend::when(admin).await;
-        output.emit(&said, |said| told::resent(said, when))?;
+        output.emit(&said, |said| text::resent(said, when))?;
     }
     let is_empty = said.verdict == "ok" && said.report.outbox.committed == 0;
     Ok(match args.topic {

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::place::LogPlace;
+use super::log::LogPlace;
 use crate::commands::{reconcile, ui, watching};
 use crate::config::{Overrides, Secret, Settings};
 use crate::exit::{Exit, Problem};

@@ -13,6 +13,9 @@ use super::shop::Names;
 use crate::config::Secret;
 use crate::exit::Problem;
 
+/// Users filter the log output by this name, so it does not follow the module's path.
+const LOGGER: &str = "outbox::demo::place";
+
 /// The log, by its URL: the same one that a destination has in `outbox.toml`.
 #[derive(Debug)]
 pub struct LogPlace {
@@ -91,7 +94,11 @@ impl LogPlace {
         let mut admin = Admin::connect(options).await?;
         for group in [&names.consumer, &names.onlooker] {
             if let Err(error) = admin.delete_group(group).await {
-                tracing::debug!(group, %error, "cannot delete a consumer group of the demo");
+                tracing::debug!(
+                    target: LOGGER,
+                    group, %error,
+                    "cannot delete a consumer group of the demo"
+                );
             }
         }
         match admin.delete_topic(&names.topic).await {
