@@ -5,9 +5,10 @@ use serde::Serialize;
 
 use crate::args::Protect;
 use crate::config::Settings;
+use crate::config::store_url::StoreUrl;
 use crate::exit::{Exit, Problem};
 use crate::output::Output;
-use crate::store::{StoreUrl, is_mysql};
+use crate::store::is_mysql;
 
 #[derive(Serialize)]
 struct Report {

@@ -21,6 +21,7 @@ mod prepared;
 mod reconcile;
 mod sections;
 mod spelling;
+pub mod store_url;
 mod stores;
 mod ui;
 pub mod value;
@@ -237,7 +238,7 @@ impl Settings {
         }
         let variable = |name: &str| overrides.variables.get(name).cloned();
         settings.fetch(variable, is_used, &places.unwrap_or_default())?;
-        crate::store::validate(&settings)?;
+        store_url::validate(&settings)?;
         let resolved = settings.resolve_stores(variable);
         resolved.map_err(|e| format!("{}: {e}", overrides.path().display()))?;
         if is_used("destination") {

@@ -15,7 +15,7 @@ use super::limits::SERVER_CONNECTIONS;
 use super::sections::{command, schema};
 use super::value::{Secret, Text, Within, from_text};
 use super::{Settings, StoreSettings, effect};
-use crate::store::{Kind, Location, backend, database_name};
+use crate::store::{Kind, Location, database_name};
 
 /// The name of a store.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -120,7 +120,9 @@ impl Entry {
         store.wait_for_standbys = own.wait_for_standbys.or(store.wait_for_standbys);
         store.allow_non_durable = own.allow_non_durable.unwrap_or(store.allow_non_durable);
         effect::check_listed(&store)?;
-        backend(&store).map_err(|problem| problem.text.replace("[store]: ", ""))?;
+        store
+            .validate()
+            .map_err(|problem| problem.text.replace("[store]: ", ""))?;
         Ok(store)
     }
 }

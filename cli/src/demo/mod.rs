@@ -33,10 +33,10 @@ use std::time::Instant;
 use tokio::runtime::Runtime;
 
 use crate::args;
+use crate::config::store_url::StoreUrl;
 use crate::config::{Secret, Settings};
 use crate::exit::{Exit, Problem};
 use crate::output::Output;
-use crate::store::StoreUrl;
 use ledger::verdict;
 use log::LogPlace;
 use plan::Plan;

@@ -6,9 +6,9 @@ use outbox_core::Message;
 use serde::Serialize;
 
 use crate::config::StoreSettings;
+use crate::config::store_url::StoreUrl;
 use crate::output::thousands;
 use crate::redact::redact;
-use crate::store::StoreUrl;
 
 /// Characters of the first payload that a dry run shows.
 const EXAMPLE_CHARS: usize = 500;

@@ -2,22 +2,7 @@
 
 use super::Backend;
 use crate::config::StoreSettings;
-
-const MISSING: &str = "this build has no support for MySQL or MariaDB. Hint: use a release build, \
-                       or build with the Cargo feature `mysql`";
-
-pub(super) fn is_url(text: &str) -> bool {
-    let text = text.strip_prefix("jdbc:").unwrap_or(text);
-    text.starts_with("mysql") || text.starts_with("mariadb")
-}
-
-pub(super) fn check_url(_: &str) -> Result<(), String> {
-    Err(MISSING.to_owned())
-}
-
-pub(super) fn place(_: &str) -> Result<(String, String), String> {
-    Err(MISSING.to_owned())
-}
+use crate::config::store_url::mysql::MISSING;
 
 pub(super) fn backend(_: String, _: &StoreSettings) -> Result<Box<dyn Backend>, String> {
     Err(MISSING.to_owned())
