@@ -4,7 +4,6 @@
 //! in [`StoreUrl`], an arm in [`backend`] and a file beside `postgres.rs`.
 
 mod inbox;
-mod location;
 #[cfg_attr(not(feature = "mysql"), path = "store/no_mysql.rs")]
 mod mysql;
 mod names;
@@ -20,7 +19,6 @@ use crate::config::StoreSettings;
 use crate::config::store_url::StoreUrl;
 use crate::exit::{Exit, Problem};
 pub use inbox::{InboxAddress, UnsharedInbox};
-pub use location::{Kind, Location, database_name, server};
 pub use mysql::roles_script as mysql_roles_script;
 pub use names::NameQuery;
 pub use sqlite::close;

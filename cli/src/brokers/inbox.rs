@@ -5,9 +5,10 @@ use std::sync::Arc;
 use outbox_broker_adapters::inbox::InboxBroker;
 use outbox_core::{Broker, CheckError, InboxAppender, Store};
 
+use crate::config::store_url::Kind;
 use crate::config::{InboxTarget, StoreSettings};
 use crate::exit::Problem;
-use crate::store::{IfMissing, Kind, open, open_unshared};
+use crate::store::{IfMissing, open, open_unshared};
 
 const NO_QUEUE: &str = "a SQLite store has no consumer queue. Hint: set the option \"database\" \
     to the consumer's PostgreSQL or MySQL database, or use the bundled broker (log:./outbox-data/log)";

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use super::StoreSettings;
 use super::limits::{DISCOVERY_INTERVAL_MAX, DISCOVERY_INTERVAL_MIN};
+use super::store_url::{Kind, Location};
 use super::value::{Secret, SpanWithin};
-use crate::store::{Kind, Location};
 
 /// Stands for a store's name in a URL.
 pub const PLACEHOLDER: &str = "{store}";

@@ -8,10 +8,9 @@ use std::collections::BTreeSet;
 use outbox_core::{Order, RetryPolicy, limits};
 use serde_json::json;
 
-use super::store_url::StoreUrl;
+use super::store_url::{Kind, StoreUrl};
 use super::value::Span;
 use super::{DestinationSettings, Secret, Settings, StoreSettings};
-use crate::store::Kind;
 
 /// Checks the `sections` that a command runs, and returns the warnings.
 ///

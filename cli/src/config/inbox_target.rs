@@ -2,8 +2,9 @@
 
 use outbox_broker_adapters::inbox::InboxUrl;
 
+use super::store_url::Kind;
 use super::{Settings, StoreSettings};
-use crate::store::{InboxAddress, Kind};
+use crate::store::InboxAddress;
 
 /// Where an `inbox:` destination delivers.
 #[derive(Clone, Debug)]

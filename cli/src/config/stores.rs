@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 
 use super::limits::SERVER_CONNECTIONS;
 use super::sections::{command, schema};
+use super::store_url::{Kind, Location, database_name};
 use super::value::{Secret, Text, Within, from_text};
 use super::{Settings, StoreSettings, effect};
-use crate::store::{Kind, Location, database_name};
 
 /// The name of a store.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]

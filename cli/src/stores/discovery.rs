@@ -7,10 +7,11 @@ use std::time::Duration;
 use outbox_core::check_store_name;
 use tokio::time::{Instant, timeout};
 
+use crate::config::store_url::Location;
 use crate::config::{DiscoverySettings, Settings, StoreSettings};
 use crate::exit::{Exit, Problem};
 use crate::redact::redact;
-use crate::store::{Location, NameQuery, backend};
+use crate::store::{NameQuery, backend};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
+use crate::config::store_url::Location;
 use crate::config::{Settings, StoreSettings};
 use crate::exit::{Exit, Problem};
-use crate::store::Location;
 pub use catalog::Catalog;
 use discovery::Discovery;
 

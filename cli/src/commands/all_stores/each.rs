@@ -14,10 +14,11 @@ use super::report::{Judged, Report, paragraphs, problem_of};
 use super::sweep::Done;
 use crate::args::{Command, Dead};
 use crate::commands::{Opened, operate, watching};
+use crate::config::store_url::Location;
 use crate::config::{Settings, StoreSettings};
 use crate::exit::{Exit, Problem};
 use crate::output::{Output, Printed};
-use crate::store::{Location, UnsharedStore};
+use crate::store::UnsharedStore;
 use crate::stores::Listing;
 
 pub const TIMEOUT: Duration = Duration::from_secs(600);

@@ -10,11 +10,12 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
 use crate::commands::hints;
+use crate::config::store_url::server;
 use crate::config::value::{Span, Within};
 use crate::config::{Settings, StoreSettings};
 use crate::exit::{Exit, Problem};
 use crate::output::{Output, Unit};
-use crate::store::{IfMissing, UnsharedStore, open_unshared, server};
+use crate::store::{IfMissing, UnsharedStore, open_unshared};
 
 /// Open stores of one server. A job uses one or two connections, and relays need the rest.
 const STORES_PER_SERVER: usize = 4;

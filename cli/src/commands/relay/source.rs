@@ -13,10 +13,11 @@ use tokio::sync::{OnceCell, watch};
 use super::declare::{destinations, store_options};
 use super::summary::Kept;
 use crate::commands::{default_destination, hints, reconcile};
+use crate::config::store_url::{Kind, server};
 use crate::config::value::Within;
 use crate::config::{Settings, StoreSettings};
 use crate::exit::{Exit, Problem};
-use crate::store::{self, IfMissing, Kind, open_unshared};
+use crate::store::{self, IfMissing, open_unshared};
 
 /// The most connections of a store that is awake.
 pub const AWAKE_CONNECTIONS: u32 = 4;
@@ -58,7 +59,7 @@ impl Source {
         Self {
             name: name.to_owned(),
             store: limited(store),
-            server: store::server(store),
+            server: server(store),
             common: common.clone(),
             visitor: OnceCell::new_with(counting.clone().map(|visitor| visitor as _)),
             counting,

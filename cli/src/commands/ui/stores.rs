@@ -8,6 +8,7 @@ use tokio::sync::watch;
 
 use super::services::{Configured, address};
 use crate::config::Settings;
+use crate::config::store_url::server;
 use crate::exit::Exit;
 use crate::redact::redact;
 use crate::store::{self, IfMissing};
@@ -42,7 +43,7 @@ fn convert(listing: &Listing) -> StoreList {
     for (name, settings) in &listing.stores {
         let mut listed = ListedStore::default();
         listed.name.clone_from(name);
-        listed.server = store::server(settings);
+        listed.server = server(settings);
         listed.address = address(settings.url.expose(), &settings.schema);
         list.stores.push(listed);
     }

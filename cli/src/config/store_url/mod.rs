@@ -1,5 +1,6 @@
 //! Parses and validates the URL of a store. It opens no connection.
 
+mod location;
 #[cfg_attr(not(feature = "mysql"), path = "no_mysql.rs")]
 pub mod mysql;
 
@@ -10,6 +11,7 @@ use outbox_postgres_connect::{ConnectError, Connector, is_connection_string};
 use super::{Settings, StoreSettings};
 use crate::exit::{Exit, Problem};
 use crate::redact::redact_url;
+pub use location::{Kind, Location, database_name, server};
 
 /// A store's URL, classified by its scheme.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use outbox_postgres_connect::Connector;
 
+use super::{StoreUrl, mysql};
 use crate::config::StoreSettings;
-use crate::config::store_url::{StoreUrl, mysql};
 
 /// A kind of store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
