@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use outbox_broker_adapters::log::folder;
-use outbox_broker_adapters::{Address, AddressError, ConnectError, endpoint, names_stores};
+use outbox_broker_adapters::{Address, AddressError, ConnectError, endpoint};
 use outbox_broker_kit::Reopening;
 use outbox_core::{Broker, Capabilities, CheckError, Store};
 use outbox_log_broker::Log;
@@ -161,27 +161,6 @@ pub async fn check_kind(destination: &DestinationSettings) -> Result<(), Problem
     let is_folder = folder(&address).map_err(failed)?.is_some();
     match destination.inbox.is_some() || destination.exactly_once && !is_folder {
         true => connect(destination).await.map(drop),
-        false => Ok(()),
-    }
-}
-
-/// Checks where `destination` uses `{store}`. `has_name`: there are several stores, or a named one.
-///
-/// # Errors
-/// The problem and a hint, if `{store}` cannot be expanded.
-pub fn check_store_placeholder(
-    destination: &DestinationSettings,
-    has_name: bool,
-) -> Result<(), String> {
-    let name = &destination.destination.name;
-    let is_used = destination
-        .address()
-        .and_then(|address| names_stores(&address));
-    match is_used.map_err(|error| format!("destination {name:?}: {error}"))? && !has_name {
-        true => Err(format!(
-            "destination {name:?} uses {{store}}, but the only store has no name. Hint: set \
-             store.name, or write its name in place of {{store}}"
-        )),
         false => Ok(()),
     }
 }

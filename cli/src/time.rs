@@ -1,12 +1,12 @@
 //! Moments on the command line: an age or a time.
 
 use std::str::FromStr;
+use std::time::Duration;
 
 use chrono::{DateTime, Utc};
 use jiff::fmt::temporal::Pieces;
 use jiff::tz::{Offset, TimeZone};
-
-use crate::config::value::Span;
+use outbox_broker_kit::parse_span;
 
 /// A parsed point in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,7 +77,7 @@ fn iso_time(text: &str) -> Option<Time> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Moment {
     /// This long before now.
-    Ago(Span),
+    Ago(Duration),
     /// An absolute time.
     At(Time),
 }
@@ -93,7 +93,7 @@ impl Moment {
                 at
             }
             // An age that overflows means the earliest possible time.
-            Self::Ago(span) => chrono::Duration::from_std(span.0)
+            Self::Ago(span) => chrono::Duration::from_std(span)
                 .ok()
                 .and_then(|age| now.checked_sub_signed(age))
                 .unwrap_or(DateTime::<Utc>::MIN_UTC),
@@ -112,7 +112,7 @@ impl FromStr for Moment {
             "now" => "0s",
             age => age.strip_suffix(" ago").unwrap_or(age),
         };
-        age.parse().map(Self::Ago).map_err(|_| {
+        parse_span(age).map(Self::Ago).map_err(|_| {
             format!("{text:?} is neither an age such as 1h nor a time such as 2026-01-31T12:00:00Z")
         })
     }

@@ -11,6 +11,7 @@ use outbox_operations::{BrokerError, Brokers};
 use crate::brokers;
 use crate::config::{DestinationSettings, Settings};
 use crate::exit::{Exit, Problem};
+use crate::store::InboxAddress;
 
 /// Returns the destinations of `settings`.
 pub(super) fn configuration(settings: &Settings) -> Configuration {
@@ -43,7 +44,9 @@ impl Brokers for Settings {
         name: &str,
     ) -> Result<Option<(Arc<dyn InboxAdmin>, String)>, BrokerError> {
         let target = find(self, name).ok().and_then(|d| d.inbox.as_ref());
-        let Some((target, address)) = target.and_then(|to| Some((to, to.address()?))) else {
+        let Some((target, address)) =
+            target.and_then(|to| Some((to, InboxAddress::of_target(to)?)))
+        else {
             return Ok(None);
         };
         let inbox = address.open().await.map_err(classified)?;

@@ -85,8 +85,7 @@ pub async fn run(cli: &Cli, settings: &Settings, output: Output) -> Result<Exit,
 
 async fn dispatch(command: &Command, settings: &Settings, output: Output) -> Result<Exit, Problem> {
     match command {
-        // Runs outside of this runtime, which is one that it must be able to kill.
-        Command::Demo(demo) => crate::demo::run(demo, settings, output),
+        Command::Demo(_) => unreachable!("`main` runs the demo outside of any runtime"),
         Command::Config(Config::Check(args)) => config_check::run(args, settings, output).await,
         Command::Init(args) => init::run(args, output).await,
         Command::Relay(args) => relay::start(args, settings, output).await,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use outbox_broker_adapters::{Address, AddressError, endpoint};
+use outbox_broker_adapters::{Address, AddressError, endpoint, names_stores};
 use outbox_core::{Destination, OnDead, Order, Rate, RetryPolicy, TopicPattern, limits};
 use serde::Deserialize;
 use serde::de::{Deserializer, Error as _};
@@ -193,6 +193,27 @@ impl DestinationSettings {
                     .join(", ")
             )),
         }
+    }
+}
+
+/// Checks where `destination` uses `{store}`. `has_name`: there are several stores, or a named one.
+///
+/// # Errors
+/// The problem and a hint, if `{store}` cannot be expanded.
+pub(super) fn check_store_placeholder(
+    destination: &DestinationSettings,
+    has_name: bool,
+) -> Result<(), String> {
+    let name = &destination.destination.name;
+    let is_used = destination
+        .address()
+        .and_then(|address| names_stores(&address));
+    match is_used.map_err(|error| format!("destination {name:?}: {error}"))? && !has_name {
+        true => Err(format!(
+            "destination {name:?} uses {{store}}, but the only store has no name. Hint: set \
+             store.name, or write its name in place of {{store}}"
+        )),
+        false => Ok(()),
     }
 }
 

@@ -3,8 +3,7 @@
 use outbox_broker_adapters::inbox::InboxUrl;
 
 use super::store_url::Kind;
-use super::{Settings, StoreSettings};
-use crate::store::InboxAddress;
+use super::{Secret, Settings, StoreSettings};
 
 /// Where an `inbox:` destination delivers.
 #[derive(Clone, Debug)]
@@ -16,13 +15,6 @@ pub struct InboxTarget {
     /// `None` if each of several stores has its own, and none is selected.
     pub database: Option<StoreSettings>,
     pub url: InboxUrl,
-}
-
-impl InboxTarget {
-    /// Returns the address at which commands open the consumer's inbox.
-    pub fn address(&self) -> Option<InboxAddress> {
-        self.database.clone().map(InboxAddress::at)
-    }
 }
 
 impl Settings {
@@ -42,8 +34,7 @@ impl Settings {
                         let name = &destination.destination.name;
                         format!("destination {name:?}: option \"database\": {problem}")
                     })?;
-                    let address = InboxAddress::new(text, url.schema.as_ref(), self);
-                    let mut database = address.into_settings();
+                    let mut database = self.inbox_database(text, url.schema.as_ref());
                     let kept = destination.option("database");
                     if let Some(kept) = kept.filter(|kept| kept.file().is_some()) {
                         database.url = kept.clone();
@@ -61,6 +52,44 @@ impl Settings {
             });
         }
         Ok(())
+    }
+
+    /// Returns how the inbox at `url` is reached. The schema defaults to the store's. If the
+    /// configuration has the same URL, its file and its password settings apply.
+    pub fn inbox_database(&self, url: &str, schema: Option<&String>) -> StoreSettings {
+        let store = &self.store;
+        let mut address = StoreSettings {
+            url: Secret::new(url),
+            schema: schema.unwrap_or(&store.schema).clone(),
+            pooled: store.pooled,
+            // Another URL may lead to a pooler in transaction mode.
+            direct: store.direct && url == store.url.expose(),
+            connections_max: store.connections_max,
+            allow_non_durable: store.allow_non_durable,
+            ..StoreSettings::default()
+        };
+        let inboxes = || self.inboxes.iter();
+        let reconciled = self.reconciling.iter().flat_map(|of| &of.inbox);
+        let urls = inboxes().map(|of| &of.url).chain(reconciled);
+        let mut urls = std::iter::once(&store.url).chain(urls);
+        if let Some(kept) = urls.find(|kept| kept.expose() == url && kept.file().is_some()) {
+            address.url = kept.clone();
+        }
+        let own = inboxes()
+            .find(|of| of.url.expose() == url && (of.rds_iam || of.password_command.is_some()));
+        let (command, rds_iam, region) = match own {
+            Some(of) => (&of.password_command, of.rds_iam, &of.rds_iam_region),
+            None if store.url.expose() == url => (
+                &store.password_command,
+                store.rds_iam,
+                &store.rds_iam_region,
+            ),
+            None => (&None, false, &None),
+        };
+        address.password_command.clone_from(command);
+        address.rds_iam = rds_iam;
+        address.rds_iam_region.clone_from(region);
+        address
     }
 
     /// Points the destinations that deliver to their store's own database at that of `serving`.

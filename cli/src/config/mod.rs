@@ -249,7 +249,7 @@ impl Settings {
         if overrides.runs.contains(&"relay") {
             let has_name = settings.has_many_stores() || settings.store_name.is_some();
             for destination in &settings.destinations {
-                crate::brokers::check_store_placeholder(destination, has_name)?;
+                destination::check_store_placeholder(destination, has_name)?;
             }
         }
         settings.select_listed()

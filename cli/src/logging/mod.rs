@@ -5,6 +5,7 @@ mod json;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use outbox_operations::text::line;
 use tracing_subscriber::field::MakeExt;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::debug_fn;
@@ -15,7 +16,6 @@ use tracing_subscriber::util::SubscriberInitExt;
 use crate::args::Command;
 use crate::config::{self, LogFormat};
 use crate::exit::{Exit, Problem};
-use crate::output;
 pub use json::write_failure;
 
 static IS_JSON: AtomicBool = AtomicBool::new(false);
@@ -63,7 +63,7 @@ pub fn start(command: &Command) -> Result<(), Problem> {
     })?;
     // An event is one line: names of groups, topics and clients come from outside.
     let fields = debug_fn(|writer, field, value| {
-        let value = output::line(&format!("{value:?}"));
+        let value = line(&format!("{value:?}"));
         match field.name() {
             "message" => write!(writer, "{value}"),
             name => write!(writer, "{name}={value}"),

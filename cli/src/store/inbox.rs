@@ -5,7 +5,7 @@ use std::sync::Arc;
 use outbox_core::{InboxAdmin, Store};
 
 use super::{IfMissing, backend};
-use crate::config::{PLACEHOLDER, Secret, Settings, StoreSettings, is_safe_template};
+use crate::config::{InboxTarget, PLACEHOLDER, Settings, StoreSettings, is_safe_template};
 use crate::exit::{Exit, Problem};
 use crate::redact::redact_url;
 
@@ -30,42 +30,9 @@ impl UnsharedInbox {
 pub struct InboxAddress(StoreSettings);
 
 impl InboxAddress {
-    /// The inbox at `url`. The schema defaults to the store's. If the configuration has the same
-    /// URL, its file and its password settings apply.
+    /// The inbox at `url`: see [`Settings::inbox_database`].
     pub fn new(url: &str, schema: Option<&String>, settings: &Settings) -> Self {
-        let store = &settings.store;
-        let mut address = StoreSettings {
-            url: Secret::new(url),
-            schema: schema.unwrap_or(&store.schema).clone(),
-            pooled: store.pooled,
-            // Another URL may lead to a pooler in transaction mode.
-            direct: store.direct && url == store.url.expose(),
-            connections_max: store.connections_max,
-            allow_non_durable: store.allow_non_durable,
-            ..StoreSettings::default()
-        };
-        let inboxes = || settings.inboxes.iter();
-        let reconciled = settings.reconciling.iter().flat_map(|of| &of.inbox);
-        let urls = inboxes().map(|of| &of.url).chain(reconciled);
-        let mut urls = std::iter::once(&store.url).chain(urls);
-        if let Some(kept) = urls.find(|kept| kept.expose() == url && kept.file().is_some()) {
-            address.url = kept.clone();
-        }
-        let own = inboxes()
-            .find(|of| of.url.expose() == url && (of.rds_iam || of.password_command.is_some()));
-        let (command, rds_iam, region) = match own {
-            Some(of) => (&of.password_command, of.rds_iam, &of.rds_iam_region),
-            None if store.url.expose() == url => (
-                &store.password_command,
-                store.rds_iam,
-                &store.rds_iam_region,
-            ),
-            None => (&None, false, &None),
-        };
-        address.password_command.clone_from(command);
-        address.rds_iam = rds_iam;
-        address.rds_iam_region.clone_from(region);
-        Self(address)
+        Self(settings.inbox_database(url, schema))
     }
 
     /// Like [`Self::new`], for the store of `settings`. `own` is that store's database, and
@@ -120,6 +87,11 @@ impl InboxAddress {
     /// Returns how its database is reached.
     pub fn into_settings(self) -> StoreSettings {
         self.0
+    }
+
+    /// The inbox that a destination delivers to, if its database is known.
+    pub fn of_target(target: &InboxTarget) -> Option<Self> {
+        target.database.clone().map(Self)
     }
 
     /// Opens it. An error names the address.

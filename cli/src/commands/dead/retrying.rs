@@ -12,6 +12,7 @@ use crate::args::{DeadRetry, DeadSelection};
 use crate::commands::{Opened, hints, letters, resend};
 use crate::exit::{Exit, Problem};
 use crate::output::thousands;
+use crate::store::InboxAddress;
 
 /// A repair command that has not started.
 pub(super) type Repair<'a, T> = Pin<Box<dyn Future<Output = Result<T, Problem>> + Send + 'a>>;
@@ -160,7 +161,7 @@ async fn only_letters(destination: &str, opened: Opened<'_>) -> Option<String> {
     };
     let (letters, flags) = match target.filter(|target| !target.is_own) {
         Some(target) => {
-            let inbox = target.address()?.open().await.ok()?;
+            let inbox = InboxAddress::of_target(target)?.open().await.ok()?;
             let flags = letters::selecting(target.database.as_ref()?);
             (inbox.dead_letters(&filter).await, flags)
         }

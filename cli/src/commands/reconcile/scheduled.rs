@@ -101,7 +101,7 @@ fn arguments(of: &ReconcileSettings, destination: &str) -> args::Reconcile {
         destination: Some(destination.to_owned()),
         scheduled: false,
         topic: of.topic.as_ref().map(|topic| topic.0.clone()),
-        since: Moment::Ago(of.since),
+        since: Moment::Ago(of.since.0),
         until: None,
         broker: of.broker,
         inbox: of.inbox.iter().map(|url| url.expose().to_owned()).collect(),
