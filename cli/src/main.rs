@@ -5,6 +5,26 @@
 //! `AWS_PROFILE` (`ARCHITECTURE.md` lists them). A command reads its [`config::Settings`], opens
 //! its [`store`], runs in [`commands`] or [`demo`], prints through [`output`] and ends with an
 //! [`exit::Exit`].
+//!
+//! # Layers
+//! A module imports only from the rows below its own. A test checks the code against this table.
+//!
+//! | modules | purpose |
+//! |---|---|
+//! | `demo` | `outbox demo`, which also runs some of the commands |
+//! | `commands` | Each other command: it opens what it needs, confirms, and prints |
+//! | `send` | The import of a file, for `outbox send` |
+//! | `stores`, `brokers` | The list of several stores, and the brokers of the destinations |
+//! | `store`, `traces` | Opens one store or inbox, and exports spans |
+//! | `signals`, `open_files` | Signals, and the limit of open files |
+//! | `output` | Text, JSON and progress bars |
+//! | `logging` | The log output |
+//! | `invocation` | Which settings a command line needs and overrides |
+//! | `args` | The commands and their flags |
+//! | `config` | Settings from the file, variables and flags, and their validation |
+//! | `input` | Reads the files that users supply |
+//! | `exit` | Errors and exit codes |
+//! | `time`, `redact` | Parses times, and masks passwords |
 
 mod args;
 mod brokers;
@@ -13,6 +33,7 @@ mod config;
 mod demo;
 mod exit;
 mod input;
+mod invocation;
 mod logging;
 mod open_files;
 mod output;
@@ -26,7 +47,7 @@ mod traces;
 
 use std::process::ExitCode;
 use std::sync::LazyLock;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Parser;
 
@@ -44,11 +65,8 @@ const RUNTIME_END_MAX: Duration = Duration::from_secs(10);
 /// would go unnoticed while sixty of other users are processed.
 const BROKER_EVENT_INTERVAL: u32 = 7;
 
-/// When the process started.
-static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
-
 fn main() -> ExitCode {
-    LazyLock::force(&STARTED);
+    LazyLock::force(&invocation::STARTED);
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) => return ExitCode::from(usage(&error).code()),
@@ -66,7 +84,7 @@ fn main() -> ExitCode {
 
 fn run(cli: &Cli, output: Output) -> Result<Exit, Problem> {
     logging::start(&cli.command)?;
-    let overrides = cli.overrides(utf8_variables());
+    let overrides = cli.overrides(invocation::utf8_variables());
     let settings = match cli.command.is_configured() {
         true => config::Settings::load(&overrides)?,
         false => config::Settings::default(),
@@ -101,17 +119,6 @@ fn run(cli: &Cli, output: Output) -> Result<Exit, Problem> {
     ended
 }
 
-/// Loads the current settings again, with the command line of this process.
-fn configured() -> Result<config::Settings, Problem> {
-    config::Settings::load(&overrides()?)
-}
-
-/// Returns the flags and variables of this process.
-fn overrides() -> Result<config::Overrides, Problem> {
-    let cli = Cli::try_parse().map_err(|e| Problem::new(Exit::Usage, e.to_string()))?;
-    Ok(cli.overrides(utf8_variables()))
-}
-
 /// Prints the help, the version, or a usage error. The error has clap's text, also in JSON.
 fn usage(error: &clap::Error) -> Exit {
     if !error.use_stderr() {
@@ -130,12 +137,6 @@ fn usage(error: &clap::Error) -> Exit {
         false => drop(error.print()),
     }
     Exit::Usage
-}
-
-/// A variable that is not UTF-8 cannot be one of ours.
-fn utf8_variables() -> impl Iterator<Item = (String, String)> {
-    std::env::vars_os()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
 }
 
 /// Variables that are not settings.

@@ -60,7 +60,7 @@ pub struct Destinations {
 }
 
 impl Init {
-    pub(super) fn flags(&self) -> DestinationFlags {
+    pub fn flags(&self) -> DestinationFlags {
         let mut flags = self.destination.flags();
         if let Some(name) = &self.consumer {
             flags.broker = Some(format!("inbox:{name}"));
@@ -70,7 +70,7 @@ impl Init {
 }
 
 impl OneDestination {
-    pub(super) fn flags(&self) -> DestinationFlags {
+    pub fn flags(&self) -> DestinationFlags {
         DestinationFlags {
             broker: self.broker.clone(),
             topics: (!self.topics.is_empty()).then(|| self.topics.join(",")),
@@ -80,7 +80,7 @@ impl OneDestination {
 }
 
 impl Destinations {
-    pub(super) fn flags(&self) -> DestinationFlags {
+    pub fn flags(&self) -> DestinationFlags {
         DestinationFlags {
             settings: self.destination.clone(),
             ..self.one.flags()

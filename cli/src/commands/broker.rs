@@ -85,7 +85,7 @@ fn http(settings: &Settings) -> Option<HttpOptions> {
 /// Reloads users, rules and certificates. An invalid configuration changes nothing. The other
 /// settings stay as in `started`.
 async fn reload(broker: &Broker, started: &Settings) {
-    let settings = match crate::configured() {
+    let settings = match crate::invocation::reload_settings() {
         Ok(settings) => settings,
         Err(problem) => {
             tracing::error!(

@@ -360,8 +360,6 @@ fn web_address(key: &str, url: &Secret) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::args::Cli;
-    use clap::{CommandFactory, Parser};
 
     #[test]
     fn the_manual_names_every_setting_and_its_variable() {
@@ -374,30 +372,6 @@ mod tests {
                 manual.contains(&row),
                 "docs/reference/configuration.md lacks the row {row:?}"
             );
-        }
-    }
-
-    /// A flag names its setting by a string, so the compiler cannot find a typo there.
-    #[test]
-    fn every_flag_that_overrides_a_setting_names_one_that_there_is() {
-        let known = Settings::default().in_force();
-        for name in ["relay", "broker"] {
-            let command = Cli::command();
-            let command = command.find_subcommand(name).expect("a command").clone();
-            let mut line = vec!["outbox".to_owned(), name.to_owned()];
-            for flag in command
-                .get_arguments()
-                .filter_map(|a| Some((a.get_long()?, a)))
-            {
-                line.push(format!("--{}", flag.0));
-                line.extend(flag.1.get_action().takes_values().then(|| "1s".to_owned()));
-            }
-            line.extend(["--store", "x", "--schema", "x"].map(str::to_owned));
-            let flags = Cli::parse_from(line).overrides(std::iter::empty()).flags;
-            assert!(flags.len() > 7, "{flags:?}");
-            for (flag, key, _) in flags {
-                assert!(known.contains_key(key), "{flag} sets {key}");
-            }
         }
     }
 

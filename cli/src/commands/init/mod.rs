@@ -30,7 +30,7 @@ const BROKER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs the command.
 pub async fn run(args: &Init, output: Output) -> Result<Exit, Problem> {
-    let mut plan = Plan::new(&crate::overrides()?, args.force)?;
+    let mut plan = Plan::new(&crate::invocation::overrides()?, args.force)?;
     plan.settings = crate::stores::select(&plan.settings).await?;
     if plan.settings.has_many_stores() {
         return Err(super::all_stores::needs_one_store("init"));

@@ -51,7 +51,8 @@ pub async fn run(
     output: Output,
 ) -> Result<Exit, Problem> {
     let limits = Limits {
-        ends_at: deadline.and_then(|limit| Instant::from_std(*crate::STARTED).checked_add(limit)),
+        ends_at: deadline
+            .and_then(|limit| Instant::from_std(*crate::invocation::STARTED).checked_add(limit)),
         shutdown: signals::shutdown(output)?,
     };
     let settings = &limits.setup(stores::select(settings)).await?;

@@ -158,7 +158,7 @@ pub fn reuse_brokers<B>(
 
 /// Reads the configuration on another thread, because a secret's file can block.
 async fn load() -> Result<Settings, Problem> {
-    let loaded = tokio::task::spawn_blocking(crate::configured).await;
+    let loaded = tokio::task::spawn_blocking(crate::invocation::reload_settings).await;
     loaded.map_err(|e| Problem::new(Exit::Failed, format!("read the configuration: {e}")))?
 }
 

@@ -1,0 +1,44 @@
+//! The arguments of `outbox migrate`.
+
+use clap::Args;
+
+/// `outbox migrate`
+#[derive(Debug, Args)]
+pub struct Migrate {
+    /// Print the script instead of running it; on PostgreSQL, run the script in one transaction
+    #[arg(long)]
+    pub print: bool,
+    /// With --print: the script for MySQL and MariaDB [default if the store is one of them]
+    #[arg(long, requires = "print")]
+    pub mysql: bool,
+    /// With --print: instead of the schema, the SQL that creates the roles of this MySQL database
+    #[arg(long, requires = "print", value_name = "DATABASE")]
+    pub roles: Option<String>,
+    /// With --print: the schema version to upgrade from; 0 creates a new schema
+    #[arg(long, requires = "print", value_name = "VERSION", default_value_t = 0)]
+    pub from: u32,
+    /// With --print: a script that upgrades from any version, and does nothing on a current schema
+    #[arg(long, requires = "print", conflicts_with = "from")]
+    pub repeatable: bool,
+    /// With --print: a migration file for sqlx, flyway, liquibase, drizzle or goose
+    #[arg(long, requires = "print", value_name = "NAME", conflicts_with_all = ["from", "roles"])]
+    pub tool: Option<outbox_migrations::Tool>,
+    /// Install or upgrade only an inbox, in a consumer's database that has no outbox
+    #[arg(long, conflicts_with_all = ["print", "status_view", "trust_owner"])]
+    pub inbox: bool,
+    /// On MySQL and MariaDB, also create the view outbox_message_status
+    #[arg(long)]
+    pub status_view: bool,
+    /// Continue although this role owns the schema or objects in it; their code runs with your
+    /// privileges
+    #[arg(long, value_name = "ROLE")]
+    pub trust_owner: Option<String>,
+    /// With several stores: exit with status 0 if at most this many fail and another one succeeds
+    #[arg(
+        long,
+        value_name = "COUNT",
+        default_value_t = 0,
+        conflicts_with = "print"
+    )]
+    pub allow_failures: usize,
+}
