@@ -10,8 +10,8 @@ fn main() {
     println!("cargo::rerun-if-env-changed={COMMIT}");
     println!("cargo::rerun-if-changed=build.rs");
     let version = variable("CARGO_PKG_VERSION");
-    let told = Some(variable(COMMIT)).filter(|commit| !commit.is_empty());
-    let version = match told.or_else(built_from) {
+    let given = Some(variable(COMMIT)).filter(|commit| !commit.is_empty());
+    let version = match given.or_else(built_from) {
         Some(commit) => format!("{version} ({commit})"),
         None => version,
     };

@@ -19,7 +19,7 @@ use crate::exit::{Exit, Problem};
 use crate::traces::traced;
 
 /// Timeout of a broker's check.
-const PATIENCE: Duration = Duration::from_secs(2);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Stores that can publish to a destination at the same time, each with its own connections.
 const SHARED_INSTANCES: usize = 16;
@@ -119,8 +119,8 @@ pub async fn check(destination: &DestinationSettings) -> Result<(), Problem> {
     // A registry's subjects can be checked only by name.
     let address = destination.address();
     match address.is_ok_and(|address| address.option("schema_registry").is_some()) {
-        true => check_within(&destination.expecting_listed(), PATIENCE).await,
-        false => check_within(destination, PATIENCE).await,
+        true => check_within(&destination.expecting_listed(), CHECK_TIMEOUT).await,
+        false => check_within(destination, CHECK_TIMEOUT).await,
     }
 }
 
@@ -224,7 +224,10 @@ fn check_folder(name: &str, folder: &Path) -> Result<(), Problem> {
     };
     match problem {
         None => Ok(()),
-        Some(problem) => Err(Problem::new(Exit::Unreachable, told(name, &problem))),
+        Some(problem) => Err(Problem::new(
+            Exit::Unreachable,
+            describe_problem(name, &problem),
+        )),
     }
 }
 
@@ -244,7 +247,7 @@ fn refused(destination: &str, error: &CheckError) -> Problem {
         CheckError::Unavailable(_) => Exit::Unreachable,
         CheckError::Unfit(_) => Exit::Config,
     };
-    Problem::new(exit, told(destination, &error.to_string()))
+    Problem::new(exit, describe_problem(destination, &error.to_string()))
 }
 
 /// Only a broker that fences and drops duplicates stores a message once even if the relay crashes.
@@ -259,14 +262,17 @@ fn check_exactly_once(destination: &str, capabilities: Capabilities) -> Result<(
 }
 
 fn misconfigured(destination: &str, problem: &str) -> Problem {
-    Problem::new(Exit::Config, told(destination, problem))
+    Problem::new(Exit::Config, describe_problem(destination, problem))
 }
 
 fn unopened(destination: &str, error: &ConnectError) -> Problem {
-    Problem::new(error.into(), told(destination, &error.to_string()))
+    Problem::new(
+        error.into(),
+        describe_problem(destination, &error.to_string()),
+    )
 }
 
-fn told(destination: &str, problem: &str) -> String {
+fn describe_problem(destination: &str, problem: &str) -> String {
     format!("open the broker of destination {destination:?}: {problem}")
 }
 

@@ -32,7 +32,7 @@ pub fn utf8_variables() -> impl Iterator<Item = (String, String)> {
 
 impl Command {
     /// Returns whether it finishes its in-flight work after SIGINT or SIGTERM.
-    pub fn finishes(&self) -> bool {
+    pub fn stops_gracefully(&self) -> bool {
         match self {
             Self::Demo(_) | Self::Relay(_) | Self::Broker(_) | Self::Send(_) => true,
             Self::Ui(ui) => ui.command.is_none(),
@@ -43,7 +43,7 @@ impl Command {
     }
 
     /// Returns whether it needs the configuration. The other commands work even if that is invalid.
-    pub fn is_configured(&self) -> bool {
+    pub fn needs_settings(&self) -> bool {
         match self {
             Self::Health(health) => health.listen.is_none(),
             // `init` reads the configuration itself, because the file may not exist yet.
@@ -188,7 +188,7 @@ mod tests {
     /// A flag names its setting by a string, so the compiler cannot find a typo there.
     #[test]
     fn every_flag_that_overrides_a_setting_names_one_that_there_is() {
-        let known = Settings::default().in_force();
+        let known = Settings::default().effective_values();
         for name in ["relay", "broker"] {
             let command = Cli::command();
             let command = command.find_subcommand(name).expect("a command").clone();

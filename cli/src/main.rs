@@ -85,7 +85,7 @@ fn main() -> ExitCode {
 fn run(cli: &Cli, output: Output) -> Result<Exit, Problem> {
     logging::start(&cli.command)?;
     let overrides = cli.overrides(invocation::utf8_variables());
-    let settings = match cli.command.is_configured() {
+    let settings = match cli.command.needs_settings() {
         true => config::Settings::load(&overrides)?,
         false => config::Settings::default(),
     };
@@ -151,7 +151,7 @@ const KNOWN_VARIABLES: [&str; 5] = [
 
 /// A mistyped variable would otherwise be ignored silently.
 fn warn_about_unknown_variables(overrides: &config::Overrides) {
-    let settings = config::Settings::default().in_force();
+    let settings = config::Settings::default().effective_values();
     let settings: Vec<String> = settings.keys().map(|key| config::variable(key)).collect();
     let ours = |name: &&String| name.starts_with("OUTBOX_");
     for name in overrides.variables.keys().filter(ours) {

@@ -145,7 +145,7 @@ pub trait Backend: Send + Sync {
     }
 
     /// Returns whether the store does not exist yet and a relay would create it.
-    fn is_to_be_made(&self) -> bool {
+    fn awaits_creation(&self) -> bool {
         false
     }
 

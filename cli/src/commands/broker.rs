@@ -95,11 +95,11 @@ async fn reload(broker: &Broker, started: &Settings) {
             return;
         }
     };
-    let before = started.in_force();
+    let before = started.effective_values();
     let waits = |(key, value): &(String, Value)| {
         key.starts_with("broker.") && before.get(key) != Some(value)
     };
-    for (setting, _) in settings.in_force().into_iter().filter(waits) {
+    for (setting, _) in settings.effective_values().into_iter().filter(waits) {
         tracing::warn!(
             setting,
             "this setting changed, but takes effect only after a restart"
@@ -146,7 +146,10 @@ fn options(settings: &Settings) -> BrokerOptions {
         ..LogOptions::new(&broker.data_dir)
     };
     let mut options = BrokerOptions::new(log, broker.listen.0);
-    options.advertised = broker.advertise.as_ref().map(|told| told.0.clone());
+    options.advertised = broker
+        .advertise
+        .as_ref()
+        .map(|advertised| advertised.0.clone());
     options.allow_anonymous_network = broker.allow_anonymous_network;
     options.auto_create_topics = broker.auto_create_topics;
     options.topic.partitions = broker.partitions.0;

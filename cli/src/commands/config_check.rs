@@ -30,7 +30,7 @@ struct Checked {
     /// The file that was read, or null.
     file: Option<String>,
     /// Value and origin of each setting.
-    settings: BTreeMap<String, InForce>,
+    settings: BTreeMap<String, Effective>,
     /// With several stores: the listed ones, with what they inherit.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     stores: BTreeMap<String, StoreSettings>,
@@ -69,7 +69,7 @@ struct Connection {
 }
 
 #[derive(Debug, Serialize)]
-struct InForce {
+struct Effective {
     value: Value,
     /// `default`, the file, a variable or a flag.
     origin: String,
@@ -112,14 +112,14 @@ pub async fn run(args: &ConfigCheck, settings: &Settings, output: Output) -> Res
         }
         false => (Exit::Ok, None, None),
     };
-    let defaults = Settings::default().in_force();
+    let defaults = Settings::default().effective_values();
     let checked = Checked {
         file: settings
             .file
             .as_ref()
             .map(|path| path.display().to_string()),
         settings: settings
-            .in_force()
+            .effective_values()
             .into_iter()
             // It is shown among the stores.
             .filter(|(key, _)| key != "store.url" || !settings.has_many_stores())
@@ -131,7 +131,7 @@ pub async fn run(args: &ConfigCheck, settings: &Settings, output: Output) -> Res
                 let origin = origin.unwrap_or_else(|| "default".to_owned());
                 (
                     key,
-                    InForce {
+                    Effective {
                         value,
                         origin,
                         is_default,
@@ -281,7 +281,7 @@ async fn connect_store(settings: &Settings) -> (Result<(), Problem>, Option<Vec<
     let store = match open_unshared(&settings.store, IfMissing::Fail).await {
         Ok(store) => store,
         // A relay creates a missing embedded store.
-        Err(problem) if problem.exit == Exit::Schema && is_to_be_made(settings) => {
+        Err(problem) if problem.exit == Exit::Schema && awaits_creation(settings) => {
             return (Ok(()), None);
         }
         Err(problem) => return (Err(problem), None),
@@ -295,9 +295,9 @@ async fn connect_store(settings: &Settings) -> (Result<(), Problem>, Option<Vec<
     (checked, differences.ok())
 }
 
-fn is_to_be_made(settings: &Settings) -> bool {
+fn awaits_creation(settings: &Settings) -> bool {
     let store = &settings.store;
-    !store.is_discovered && backend(store).is_ok_and(|store| store.is_to_be_made())
+    !store.is_discovered && backend(store).is_ok_and(|store| store.awaits_creation())
 }
 
 /// Lists the stores and discoveries, if there are several stores.
@@ -340,8 +340,12 @@ fn settings_table(checked: &Checked, is_default: bool) -> Option<String> {
             .iter()
             .filter(|(_, s)| s.is_default == is_default)
     };
-    for (key, in_force) in rows() {
-        settings.add_row([key.clone(), plain(&in_force.value), in_force.origin.clone()]);
+    for (key, effective_values) in rows() {
+        settings.add_row([
+            key.clone(),
+            plain(&effective_values.value),
+            effective_values.origin.clone(),
+        ]);
     }
     rows().next().map(|_| settings.to_string())
 }
@@ -406,24 +410,24 @@ fn human(checked: &Checked) -> String {
     let mut text = format!(
         "valid: {file}\n\n{changed}\n\n{stores}Destinations:\n{destinations}\n{overridden}"
     );
-    for (what, said) in [
+    for (what, lines) in [
         ("user", &checked.users),
         ("rule", &checked.rules),
         ("TLS", &checked.tls),
     ] {
-        for said in said {
-            text.push_str(&format!("\nbroker {what}: {said}"));
+        for line in lines {
+            text.push_str(&format!("\nbroker {what}: {line}"));
         }
     }
     if let Some(defaults) = settings_table(checked, true) {
         text = format!("{}\n\nDefaults:\n{defaults}\n", text.trim_end());
     }
     for connection in checked.connections.iter().flatten() {
-        let told = match &connection.problem {
+        let result = match &connection.problem {
             None => "ok".to_owned(),
             Some(problem) => format!("FAILED to {problem}"),
         };
-        text.push_str(&format!("\n{}: {told}", connection.to));
+        text.push_str(&format!("\n{}: {result}", connection.to));
     }
     for difference in checked.differences.iter().flatten() {
         text.push_str(&format!(

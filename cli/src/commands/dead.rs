@@ -10,7 +10,7 @@ use outbox_core::{Admin, RequestAction};
 use outbox_operations::dead::trial::{self, TrialOptions};
 use outbox_operations::dead::{self, Filter, Messages};
 
-use super::resend::tell;
+use super::resend::print_result;
 use super::{Opened, ask};
 use crate::args::{DeadFilter, DeadMessages, DeadResend, DeadSelection, FailedState};
 use crate::config::Settings;
@@ -51,7 +51,7 @@ async fn request(
     let destination = &args.destination;
     let plan = dead::plan(admin, destination, action, &messages(args)?).await?;
     if args.consent.dry_run {
-        return tell(&plan.preview(admin).await?, admin, output).await;
+        return print_result(&plan.preview(admin).await?, admin, output).await;
     }
     if args.ids.is_empty() && action == RequestAction::Discard && !args.consent.yes {
         let count = thousands(plan.preview(admin).await?.messages);
@@ -59,7 +59,7 @@ async fn request(
         let question = format!("Permanently discard {count} messages at {destination:?}?");
         ask::confirm(&doing, &question, output)?;
     }
-    tell(&plan.execute(admin).await?, admin, output).await
+    print_result(&plan.execute(admin).await?, admin, output).await
 }
 
 async fn trial(

@@ -29,11 +29,11 @@ pub async fn run(
         Destination::Pause { name, .. } => {
             let text =
                 "paused. Its relay stops sending within a second, and its messages are retained";
-            tell(&destination::pause(admin, name).await?, text, output)?;
+            print_result(&destination::pause(admin, name).await?, text, output)?;
         }
         Destination::Resume { name, .. } => {
             let resumed = destination::resume(admin, name).await?;
-            tell(&resumed, "resumed", output)?;
+            print_result(&resumed, "resumed", output)?;
         }
         Destination::Remove { name, consent, .. } => {
             remove(name, consent, admin, settings, output).await?
@@ -43,7 +43,7 @@ pub async fn run(
     Ok(Exit::Ok)
 }
 
-fn tell(changed: &Changed, text: &str, output: Output) -> Result<(), Problem> {
+fn print_result(changed: &Changed, text: &str, output: Output) -> Result<(), Problem> {
     output.emit(changed, |d| format!("{}: {text}", d.destination))
 }
 
@@ -73,7 +73,7 @@ pub(super) async fn remove(
     }
     let text =
         "removed. A relay that still has it in its configuration creates it again at startup";
-    tell(&plan.execute(admin).await?, text, output)
+    print_result(&plan.execute(admin).await?, text, output)
 }
 
 /// A relay with several stores leads no destination of an idle one, so the store cannot reject the
@@ -118,7 +118,7 @@ async fn rename(
     let text = format!(
         "renamed to {new}. Use that name in the relay's configuration and restart the relay{paused}"
     );
-    tell(&renamed, &hints::usable(&text, settings), output)
+    print_result(&renamed, &hints::usable(&text, settings), output)
 }
 
 fn human_list(listed: &Listed, visitor: Option<&Visitor>) -> String {

@@ -14,7 +14,7 @@ use crate::exit::{Exit, Problem};
 use crate::output::Output;
 
 /// A live daemon responds at once. Docker's own timeout is 30 s, and that of Kubernetes 1 s.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// More than the status line of any response.
 const ANSWER_BYTES_MAX: u64 = 4_096;
@@ -34,9 +34,9 @@ pub async fn run(args: &Health, settings: &Settings, output: Output) -> Result<E
         None => configured(settings)?,
     };
     let address = reachable(address);
-    let asked = tokio::time::timeout(PATIENCE, ask(address)).await;
+    let asked = tokio::time::timeout(TIMEOUT, ask(address)).await;
     let status = asked
-        .unwrap_or_else(|_| Err(io::Error::other(format!("no response within {PATIENCE:?}"))))
+        .unwrap_or_else(|_| Err(io::Error::other(format!("no response within {TIMEOUT:?}"))))
         .map_err(|error| {
             let text = format!("check the health of {address}: {error}");
             Problem::new(Exit::Unreachable, text)

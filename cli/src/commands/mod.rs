@@ -62,7 +62,7 @@ struct Opened<'a> {
 /// Runs one command to its end.
 pub async fn run(cli: &Cli, settings: &Settings, output: Output) -> Result<Exit, Problem> {
     let command = &cli.command;
-    if !command.finishes() {
+    if !command.stops_gracefully() {
         signals::end_at_once(output)?;
     }
     // A relay resolves `--store NAME` itself, within its deadline.

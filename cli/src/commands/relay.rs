@@ -23,7 +23,7 @@ use crate::args;
 use crate::config::{Alerts, Settings};
 use crate::exit::{Exit, Problem};
 use crate::output::Output;
-pub(super) use declare::refuse_new_name;
+pub(super) use declare::reject_new_name;
 use reload::{Reloader, Webhook};
 
 /// What `--json` prints after the relay has stopped.

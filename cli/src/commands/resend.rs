@@ -31,7 +31,7 @@ pub async fn run(args: &args::Resend, admin: &dyn Admin, output: Output) -> Resu
     )
     .await?;
     if args.consent.dry_run {
-        return tell(plan.preview(), admin, output).await;
+        return print_result(plan.preview(), admin, output).await;
     }
     if args.since.is_some() && !args.consent.yes {
         confirm(plan.preview().messages, destination, output)?;
@@ -65,7 +65,7 @@ pub(super) async fn execute(
         }
         false => plan.execute(admin, args.rate).await?,
     };
-    tell(&requested, admin, output).await
+    print_result(&requested, admin, output).await
 }
 
 /// Returns the IDs on the command line and in the file of `--ids`.
@@ -113,7 +113,7 @@ pub(super) async fn when(admin: &dyn Admin) -> &'static str {
 }
 
 /// Prints a request. Exits with [`Exit::NotFound`] if it named an unknown message.
-pub(super) async fn tell(
+pub(super) async fn print_result(
     requested: &Requested,
     admin: &dyn Admin,
     output: Output,
@@ -121,7 +121,7 @@ pub(super) async fn tell(
     let when = when(admin).await;
     output.emit(requested, |r| {
         let (action, messages) = (r.action.as_str(), thousands(r.messages));
-        let said = match (r.dry_run, r.done) {
+        let summary = match (r.dry_run, r.done) {
             (true, _) => format!(
                 "{action} would affect {messages} messages at {}",
                 r.destination
@@ -137,7 +137,7 @@ pub(super) async fn tell(
             ),
         };
         let unknown = r.unknown.iter().map(|id| format!("\nnot found: {id}"));
-        unknown.fold(said, |said, line| said + &line)
+        unknown.fold(summary, |summary, line| summary + &line)
     })?;
     Ok(match requested.unknown.is_empty() {
         true => Exit::Ok,

@@ -155,12 +155,12 @@ fn summary(report: &Report) -> String {
     }
 }
 
-fn human(told: &Overview, waiting: &Waiting) -> String {
-    let status = &told.status;
+fn human(overview: &Overview, waiting: &Waiting) -> String {
+    let status = &overview.status;
     // This is not the number of messages: rollbacks and retention skip seqs.
     let mut last = thousands(u64::try_from(status.last_seq).unwrap_or(0));
-    if told.arrived_per_second >= 1.0 {
-        let arrived = thousands(told.arrived_per_second as u64);
+    if overview.arrived_per_second >= 1.0 {
+        let arrived = thousands(overview.arrived_per_second as u64);
         last.push_str(&format!(", {arrived} new messages per second"));
     }
     if let Some(timers) = waiting.timers.as_ref().filter(|timers| timers.waiting > 0) {
@@ -191,16 +191,20 @@ fn human(told: &Overview, waiting: &Waiting) -> String {
         "BROKER",
     ]);
     let visitor = waiting.visited_by.as_deref();
-    for (destination, tally) in told.destinations() {
-        let empty_in = told.empty_in_seconds.get(&destination.name);
+    for (destination, tally) in overview.destinations() {
+        let empty_in = overview.empty_in_seconds.get(&destination.name);
         table.add_row(row(destination, tally, visitor, empty_in.copied()));
     }
     let mut text = format!("last seq: {last}\n\n{table}\n");
-    if told.tallies.iter().any(|tally| !tally.estimated.is_empty()) {
+    if overview
+        .tallies
+        .iter()
+        .any(|tally| !tally.estimated.is_empty())
+    {
         text.push_str(ESTIMATES);
     }
     text.extend(status.destinations.iter().filter_map(stalled));
-    text.extend(told.destinations().filter_map(reconciled));
+    text.extend(overview.destinations().filter_map(reconciled));
     text.push_str(&unrouted(&status.unrouted));
     if !status.consumers.is_empty() {
         let table = consumers(&status.consumers, &waiting.consumer_failures);
@@ -416,10 +420,10 @@ mod tests {
         };
         // Each destination has half of the messages after its cursor, so it is assumed to get half
         // of the new ones.
-        let told = Overview::new(status, 100.0);
+        let overview = Overview::new(status, 100.0);
         let expected = BTreeMap::from([("gains".to_owned(), 50.0)]);
-        assert_eq!(told.empty_in_seconds, expected);
-        let text = human(&told, &Waiting::default());
+        assert_eq!(overview.empty_in_seconds, expected);
+        let text = human(&overview, &Waiting::default());
         for words in [
             "100 new messages per second",
             " 50s ",

@@ -62,7 +62,7 @@ async fn alter(args: &TopicAlter, admin: &mut Admin, output: Output) -> Result<(
     if let Some(partitions) = args.partitions {
         admin.check_growth(&args.topic, partitions).await?;
         if !args.despite_backlog {
-            refuse_backlog(&args.topic, partitions, admin).await?;
+            reject_backlog(&args.topic, partitions, admin).await?;
         }
     }
     let set = args
@@ -82,7 +82,7 @@ async fn alter(args: &TopicAlter, admin: &mut Admin, output: Output) -> Result<(
 
 /// Rejects more partitions for a topic with a backlog. A key can move to another partition, where
 /// its new records could be applied before those in the old one.
-async fn refuse_backlog(topic: &str, partitions: i32, admin: &mut Admin) -> Result<(), Problem> {
+async fn reject_backlog(topic: &str, partitions: i32, admin: &mut Admin) -> Result<(), Problem> {
     let backlog = admin.backlog(topic).await?;
     if backlog.is_empty() {
         return Ok(());

@@ -26,7 +26,7 @@ pub struct DestinationSettings {
     /// `start` is set, even if to its default.
     pub says_start: bool,
     /// `on_dead` is set, even if to its default.
-    pub says_on_dead: bool,
+    pub sets_on_dead: bool,
     /// The name of the store that it is used for, if that has one.
     pub store: Option<String>,
     /// The consumer and its database, if the broker is `inbox:NAME`.
@@ -366,7 +366,7 @@ impl From<Section> for DestinationSettings {
             says_start: start.is_some(),
             store: None,
             inbox: None,
-            says_on_dead: section.on_dead.is_some(),
+            sets_on_dead: section.on_dead.is_some(),
         }
     }
 }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Deserialize;
 use toml::{Table, Value};
 
-use super::value::told;
+use super::value::describe_problem;
 use super::{DestinationSettings, Overrides};
 
 /// The name of the destination that the short form and `outbox init` define.
@@ -272,7 +272,7 @@ fn checked(assignment: &Assignment) -> Result<Value, String> {
     set(&mut alone, key, value.clone());
     match DestinationSettings::deserialize(Value::Table(alone)) {
         Ok(_) => Ok(value),
-        Err(error) => Err(told(key, error.message())),
+        Err(error) => Err(describe_problem(key, error.message())),
     }
 }
 

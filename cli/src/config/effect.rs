@@ -89,7 +89,10 @@ fn has_sqlite_query(url: &Secret) -> bool {
 
 /// Returns the keys whose values are not the defaults.
 fn changed(settings: &Settings) -> Vec<String> {
-    let (defaults, mut all) = (Settings::default().in_force(), settings.in_force());
+    let (defaults, mut all) = (
+        Settings::default().effective_values(),
+        settings.effective_values(),
+    );
     let is_empty = |value: &serde_json::Value| value.as_array().is_some_and(Vec::is_empty);
     all.retain(|key, value| defaults.get(key) != Some(value) && !is_empty(value));
     all.into_keys().collect()
@@ -231,7 +234,7 @@ impl Check<'_> {
             };
             report(&key, unused.part, &unused.reason);
         }
-        if destination.order == Order::None && settings.says_on_dead {
+        if destination.order == Order::None && settings.sets_on_dead {
             let reason = "with order = \"none\", no message waits for another. Hint: remove it";
             report("on_dead", "on_dead", reason);
         }
@@ -258,7 +261,7 @@ impl Check<'_> {
         if let Some(reason) = capped(&retry) {
             self.report("prepared.retry", "prepared.retry.initial", &reason);
         }
-        if settings.prepared.says_max_hold() {
+        if settings.prepared.sets_max_hold() {
             let reason = "it applies only to a destination. Hint: remove it";
             self.report("prepared.retry", "prepared.retry.max_hold", reason);
         }

@@ -8,7 +8,7 @@ use toml::de::{DeTable, DeValue};
 use toml::{Spanned, Table};
 
 use super::Settings;
-use super::value::told;
+use super::value::describe_problem;
 use crate::input::paste_hint;
 
 /// An error in the file, with its position.
@@ -60,7 +60,7 @@ impl Document<'_> {
                 return self.error(at, message);
             };
             let name = key.rsplit('.').next().unwrap_or_default();
-            match told(name, message) {
+            match describe_problem(name, message) {
                 text if text == *message => self.error(at, format!("{key}: {text}")),
                 // It names the setting itself.
                 text => self.error(at, text),

@@ -11,7 +11,7 @@ use serde::de::{Deserializer, Error as _, IntoDeserializer, Visitor};
 use toml::de::Error;
 
 use super::file::Document;
-use super::value::told;
+use super::value::describe_problem;
 use super::{Overrides, Settings, destination_overrides};
 
 /// The values that are set so far, and their sources.
@@ -70,7 +70,7 @@ impl Layers {
             let mut alone = Self::default();
             alone.put(section, name, Written::Text(text.to_owned()), origin);
             let read = Settings::deserialize(Written::Section(alone.written));
-            read.map_err(|error| told(name, error.message()))
+            read.map_err(|error| describe_problem(name, error.message()))
         };
         checked.map_err(|problem| format!("{origin}: {problem}"))?;
         self.put(section, name, Written::Text(text.to_owned()), origin);

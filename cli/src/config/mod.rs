@@ -200,7 +200,7 @@ impl Settings {
         if let Some((path, text)) = &file {
             layers.file(&Document { path, text })?;
         }
-        for key in Self::default().in_force().keys() {
+        for key in Self::default().effective_values().keys() {
             let variable = variable(key);
             if let Some(text) = overrides.variables.get(&variable) {
                 layers.text(&variable, key, text)?;
@@ -314,7 +314,7 @@ impl Settings {
 
     /// Returns the effective value of each setting, such as `store.url`, without secrets. Leaves
     /// out settings that are tables.
-    pub fn in_force(&self) -> BTreeMap<String, Value> {
+    pub fn effective_values(&self) -> BTreeMap<String, Value> {
         let Ok(Value::Object(sections)) = serde_json::to_value(self) else {
             return BTreeMap::new();
         };
@@ -364,7 +364,7 @@ mod tests {
     #[test]
     fn the_manual_names_every_setting_and_its_variable() {
         let manual = include_str!("configuration.md");
-        let settings = Settings::default().in_force();
+        let settings = Settings::default().effective_values();
         assert!(settings.len() > 30, "{settings:?}");
         for key in settings.keys() {
             let row = format!("| `{key}` | `{}` |", variable(key));

@@ -70,7 +70,7 @@ impl PreparedSettings {
     }
 
     /// Returns whether `retry.max_hold` is set, which only a destination uses.
-    pub(super) fn says_max_hold(&self) -> bool {
+    pub(super) fn sets_max_hold(&self) -> bool {
         self.retry.max_hold.is_some()
     }
 

@@ -16,7 +16,7 @@ pub use super::spelling::{Address, Size, StartAt};
 
 /// Returns the error for the value of `name`. A range error begins with "is" or "has", and needs
 /// the name before it. Other errors name their own subject.
-pub fn told(name: &str, problem: &str) -> String {
+pub fn describe_problem(name: &str, problem: &str) -> String {
     match problem.starts_with("is ") || problem.starts_with("has ") {
         true => format!("{name} {problem}"),
         false => problem.to_owned(),

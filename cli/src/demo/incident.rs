@@ -13,7 +13,7 @@ use serde::Serialize;
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
-use super::log::LogPlace;
+use super::log::DemoLog;
 use super::plan::{Plan, PlannedOrder};
 use super::process::{DESTINATION, Process};
 use super::sabotage::Sabotage;
@@ -23,9 +23,9 @@ use crate::exit::{Exit, Problem};
 use crate::output::{Output, thousands};
 
 /// The demo fails after this long without progress.
-const PATIENCE: Duration = Duration::from_secs(30);
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often progress is checked.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Time for relay and consumer to finish what is in flight.
 const GRACE: Duration = Duration::from_secs(10);
 /// The consumer's database file in the demo's directory.
@@ -47,7 +47,7 @@ const LOG: &str = "log:./log";
 
 /// The result, and the JSON document of `outbox demo --incident --json`.
 #[derive(Debug, Serialize)]
-struct Told {
+struct Outcome {
     /// Orders that were committed.
     committed: u64,
     /// Of those, billed before the incident.
@@ -66,7 +66,7 @@ struct Told {
 struct Incident<'a> {
     runtime: &'a Runtime,
     folder: &'a Path,
-    place: Arc<LogPlace>,
+    place: Arc<DemoLog>,
     names: Names,
     output: Output,
 }
@@ -87,21 +87,22 @@ pub fn run(orders: u32, seed: u64, folder: &Path, output: Output) -> Result<Exit
     let incident = Incident {
         runtime: &runtime,
         folder,
-        place: Arc::new(LogPlace::in_folder(folder)?),
+        place: Arc::new(DemoLog::in_folder(folder)?),
         names: Names::new(false),
         output,
     };
-    let mut told = incident.happen(&Plan::draw(orders, seed))?;
-    told.seconds = started.elapsed().as_secs_f64();
+    let mut outcome = incident.happen(&Plan::draw(orders, seed))?;
+    outcome.seconds = started.elapsed().as_secs_f64();
     if output.json {
-        output.emit(&told, |_| String::new())?;
+        output.emit(&outcome, |_| String::new())?;
     }
-    let well = told.adds_up && told.applied == told.committed && told.missing > 0;
-    Ok(if well { Exit::Ok } else { Exit::Failed })
+    let is_repaired =
+        outcome.adds_up && outcome.applied == outcome.committed && outcome.missing > 0;
+    Ok(if is_repaired { Exit::Ok } else { Exit::Failed })
 }
 
 impl Incident<'_> {
-    fn happen(&self, plan: &Plan) -> Result<Told, Problem> {
+    fn happen(&self, plan: &Plan) -> Result<Outcome, Problem> {
         let shop = self.shop()?;
         self.runtime.block_on(self.prepare(&*shop, plan))?;
         let open = self.open(shop)?;
@@ -109,7 +110,7 @@ impl Incident<'_> {
         self.serve(&open, before)?;
         self.runtime.block_on(self.back_up())?;
         let (committed, billed) = self.serve(&open, after)?;
-        self.say(format!(
+        self.narrate(format!(
             "A shop takes orders, and a billing consumer applies each once: {} orders, {} bills.",
             thousands(committed),
             thousands(billed)
@@ -118,7 +119,7 @@ impl Incident<'_> {
         self.close(open)?;
         let open = self.open(self.restored()?)?;
         let restored = self.runtime.block_on(open.shop.counts())?.applied;
-        self.say(format!(
+        self.narrate(format!(
             "\nThe billing database is lost and restored from a backup: {} bills remain. No \
              error or backlog shows the loss, because the relay has sent everything and billing \
              has read everything.\n\nReconciliation finds it:",
@@ -132,13 +133,13 @@ impl Incident<'_> {
         let books = self.runtime.block_on(open.shop.books())?;
         let ordered: i64 = books.committed.iter().map(|order| order.cents).sum();
         self.close(open)?;
-        self.say(format!(
+        self.narrate(format!(
             "\nNow there are {} orders and {} bills, with no duplicates. Other consumers of the \
              topic would receive the resent messages too, and their inboxes would drop them.",
             thousands(committed),
             thousands(applied)
         ));
-        Ok(Told {
+        Ok(Outcome {
             committed,
             billed,
             restored,
@@ -205,13 +206,13 @@ impl Incident<'_> {
             let (mut last, mut moved) = (None, Instant::now());
             loop {
                 let counts = open.shop.counts().await?;
-                if counts.applied >= counts.committed || moved.elapsed() > PATIENCE {
+                if counts.applied >= counts.committed || moved.elapsed() > STALL_TIMEOUT {
                     return Ok((counts.committed, counts.applied));
                 }
                 if last.replace(counts) != Some(counts) {
                     moved = Instant::now();
                 }
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         })
     }
@@ -254,10 +255,10 @@ impl Incident<'_> {
             let asked = self.command(&["--json"]).output().map_err(unrunnable)?;
             let report: Value = serde_json::from_slice(&asked.stdout).unwrap_or_default();
             let missing = report["ledgers"][0]["missing"].as_u64().unwrap_or(0);
-            if missing >= expected || began.elapsed() > PATIENCE {
+            if missing >= expected || began.elapsed() > STALL_TIMEOUT {
                 return Ok(missing);
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -266,8 +267,8 @@ impl Incident<'_> {
         let mut command = self.command(more);
         let ran = command.output().map_err(unrunnable)?;
         let line = [&RECONCILE[..], more].concat().join(" ");
-        let said = String::from_utf8_lossy(&ran.stdout);
-        self.say(format!("\n$ outbox {line}\n{}", said.trim_end()));
+        let printed = String::from_utf8_lossy(&ran.stdout);
+        self.narrate(format!("\n$ outbox {line}\n{}", printed.trim_end()));
         Ok(())
     }
 
@@ -284,7 +285,7 @@ impl Incident<'_> {
     }
 
     /// Prints `text`, except with `--json`, which prints one document at the end.
-    fn say(&self, text: String) {
+    fn narrate(&self, text: String) {
         if !self.output.json {
             // The text is only narration, so a failure to print it is ignored.
             let _ = self.output.emit(&(), |()| text);

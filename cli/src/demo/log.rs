@@ -18,13 +18,13 @@ const LOGGER: &str = "outbox::demo::place";
 
 /// The log, by its URL: the same one that a destination has in `outbox.toml`.
 #[derive(Debug)]
-pub struct LogPlace {
+pub struct DemoLog {
     address: Address,
     /// Set if a running broker serves it.
     served: Option<ClientOptions>,
 }
 
-impl LogPlace {
+impl DemoLog {
     /// A log of the demo's own.
     pub fn in_folder(folder: &Path) -> Result<Self, Problem> {
         Self::at(Secret::new(format!("log:{}", folder.join("log").display())))
@@ -92,7 +92,7 @@ impl LogPlace {
             return Ok(());
         };
         let mut admin = Admin::connect(options).await?;
-        for group in [&names.consumer, &names.onlooker] {
+        for group in [&names.consumer, &names.observer] {
             if let Err(error) = admin.delete_group(group).await {
                 tracing::debug!(
                     target: LOGGER,

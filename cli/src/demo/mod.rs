@@ -38,7 +38,7 @@ use crate::config::{Secret, Settings};
 use crate::exit::{Exit, Problem};
 use crate::output::Output;
 use ledger::verdict;
-use log::LogPlace;
+use log::DemoLog;
 use plan::Plan;
 use shop::{Names, Shop};
 use story::Story;
@@ -71,8 +71,8 @@ pub fn run(args: &args::Demo, settings: &Settings, output: Output) -> Result<Exi
     let runtime =
         Runtime::new().map_err(|e| Problem::new(Exit::Failed, format!("start a runtime: {e}")))?;
     let place = match &args.broker {
-        Some(url) => LogPlace::at(Secret::new(url.as_str()))?,
-        None => LogPlace::in_folder(folder.path())?,
+        Some(url) => DemoLog::at(Secret::new(url.as_str()))?,
+        None => DemoLog::in_folder(folder.path())?,
     };
     let names = Names::new(place.is_shared());
     let shop = runtime.block_on(open_shop(settings, folder.path(), &names))?;
@@ -84,24 +84,29 @@ pub fn run(args: &args::Demo, settings: &Settings, output: Output) -> Result<Exi
         names: &names,
         output,
     };
-    let told = story.tell(&plan);
+    let outcome = story.run(&plan);
     // Whatever happened, the demo leaves nothing behind.
     let cleaned = runtime.block_on(async {
         let topic = place.clean_up(&names).await;
         shop.clean_up().await.and(topic)
     });
-    let told = told?;
+    let outcome = outcome?;
     cleaned?;
-    let Some(told) = told else {
+    let Some(outcome) = outcome else {
         return Err(crate::signals::interrupted());
     };
-    let verdict = verdict(&told.ledgers, started.elapsed().as_secs_f64());
+    let verdict = verdict(&outcome.ledgers, started.elapsed().as_secs_f64());
     let facts = report::Facts {
         seed,
-        kills: told.kills,
+        kills: outcome.kills,
         store: shop.name(),
-        ordered_cents: told.ledgers.committed.iter().map(|order| order.cents).sum(),
-        billed_cents: told.balance_cents,
+        ordered_cents: outcome
+            .ledgers
+            .committed
+            .iter()
+            .map(|order| order.cents)
+            .sum(),
+        billed_cents: outcome.balance_cents,
     };
     let clean = verdict.is_clean() && facts.ordered_cents == facts.billed_cents;
     output.emit(&verdict, |verdict| report::human(verdict, &facts))?;

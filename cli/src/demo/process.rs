@@ -14,7 +14,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::log::LogPlace;
+use super::log::DemoLog;
 use super::sabotage::Sabotage;
 use super::shop::{Names, Shop};
 use crate::exit::{Exit, Problem};
@@ -39,7 +39,7 @@ impl Process {
     /// Starts relay and consumer.
     pub fn start(
         shop: &Arc<dyn Shop>,
-        place: &Arc<LogPlace>,
+        place: &Arc<DemoLog>,
         names: &Names,
         sabotage: &Arc<Sabotage>,
     ) -> Result<Self, Problem> {
@@ -109,7 +109,7 @@ async fn reported(
 
 async fn relay(
     shop: Arc<dyn Shop>,
-    place: Arc<LogPlace>,
+    place: Arc<DemoLog>,
     sabotage: Arc<Sabotage>,
     shutdown: CancellationToken,
 ) -> Result<(), Problem> {

@@ -16,7 +16,7 @@ use super::plan::Kill;
 pub struct Sabotage {
     kills: Mutex<VecDeque<Kill>>,
     published: AtomicU64,
-    bell: Notify,
+    kill_requested: Notify,
 }
 
 impl Sabotage {
@@ -25,14 +25,14 @@ impl Sabotage {
         Arc::new(Self {
             kills: Mutex::new(kills.into()),
             published: AtomicU64::new(0),
-            bell: Notify::new(),
+            kill_requested: Notify::new(),
         })
     }
 
     /// Resolves when the process must be killed. Cancel-safe: a request is kept until it is
     /// received.
     pub async fn called(&self) {
-        self.bell.notified().await;
+        self.kill_requested.notified().await;
     }
 
     /// Wraps `broker`, so that its calls trigger the kills.
@@ -53,7 +53,7 @@ impl Sabotage {
 
     /// Requests the kill and never returns. The caller is dropped with its runtime.
     async fn die(&self) -> ! {
-        self.bell.notify_one();
+        self.kill_requested.notify_one();
         std::future::pending().await
     }
 }

@@ -21,7 +21,7 @@ pub struct Names {
     /// The consumer, and so its group.
     pub consumer: String,
     /// The group of the reader that checks the progress.
-    pub onlooker: String,
+    pub observer: String,
 }
 
 impl Names {
@@ -34,7 +34,7 @@ impl Names {
         Self {
             topic: format!("{prefix}orders.placed"),
             consumer: format!("{prefix}billing"),
-            onlooker: format!("{prefix}onlooker"),
+            observer: format!("{prefix}onlooker"),
         }
     }
 

@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::ledger::{Entry, Ledgers};
-use super::log::LogPlace;
+use super::log::DemoLog;
 use super::plan::{Plan, PlannedOrder};
 use super::process::{DESTINATION, Process};
 use super::sabotage::Sabotage;
@@ -26,9 +26,9 @@ use crate::output::{Output, Unit};
 /// a SQLite file.
 const THINK: Duration = Duration::from_millis(1);
 /// How often progress is checked.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The demo stops after this long without progress, and the ledger shows what is missing.
-const PATIENCE: Duration = Duration::from_secs(30);
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time for the last process to finish what is in flight.
 const GRACE: Duration = Duration::from_secs(10);
 /// One in this many messages is resent at the end, to show that the inbox drops duplicates.
@@ -45,7 +45,7 @@ pub struct Story<'a> {
     /// The business side.
     pub shop: &'a Arc<dyn Shop>,
     /// The broker log.
-    pub place: &'a Arc<LogPlace>,
+    pub place: &'a Arc<DemoLog>,
     /// The names of the topic and the groups.
     pub names: &'a Names,
     /// Where progress is shown.
@@ -53,7 +53,7 @@ pub struct Story<'a> {
 }
 
 /// The result of a run.
-pub struct Told {
+pub struct Outcome {
     /// What the stores hold.
     pub ledgers: Ledgers,
     /// Sum of the customers' balances.
@@ -75,7 +75,7 @@ struct Scene<'a> {
 
 impl Story<'_> {
     /// Runs the demo to its end. Returns `None` if a signal ended it early.
-    pub fn tell(&self, plan: &Plan) -> Result<Option<Told>, Problem> {
+    pub fn run(&self, plan: &Plan) -> Result<Option<Outcome>, Problem> {
         self.runtime.block_on(self.prepare(plan))?;
         let interrupted = self
             .runtime
@@ -89,7 +89,7 @@ impl Story<'_> {
             kills: 0,
         };
         scene.start_process()?;
-        if !scene.all_applied(plan)? || !scene.all_settled()? || !scene.some_again()? {
+        if !scene.all_applied(plan)? || !scene.all_settled()? || !scene.resend_some()? {
             return Ok(None);
         }
         let kills = scene.close()?;
@@ -119,10 +119,10 @@ impl Story<'_> {
     }
 
     /// Reads all ledgers from the stores. The log is reopened first, so its recovery runs.
-    fn read_back(&self, kills: usize) -> Result<Told, Problem> {
+    fn read_back(&self, kills: usize) -> Result<Outcome, Problem> {
         self.runtime.block_on(async {
             let books = self.shop.books().await?;
-            let source = self.place.source(&self.names.onlooker).await?;
+            let source = self.place.source(&self.names.observer).await?;
             let log = read_log(&*source, self.names).await.map_err(log_problem)?;
             let ledgers = Ledgers {
                 committed: books.committed,
@@ -130,7 +130,7 @@ impl Story<'_> {
                 log,
                 applied: books.applied,
             };
-            Ok(Told {
+            Ok(Outcome {
                 ledgers,
                 balance_cents: books.balance_cents,
                 kills,
@@ -156,7 +156,7 @@ impl Scene<'_> {
         let mut clients = self
             .story
             .runtime
-            .block_on(open_for_business(self.story.shop, plan));
+            .block_on(start_clients(self.story.shop, plan));
         let shop = Arc::clone(self.story.shop);
         let mut served = false;
         let ended = self.until(|runtime| {
@@ -196,10 +196,10 @@ impl Scene<'_> {
     }
 
     /// Resends some messages, as an operator would. The inbox must drop every one of them.
-    fn some_again(&mut self) -> Result<bool, Problem> {
+    fn resend_some(&mut self) -> Result<bool, Problem> {
         let (shop, runtime) = (Arc::clone(self.story.shop), self.story.runtime);
         let names = self.story.names;
-        let source = runtime.block_on(self.story.place.source(&names.onlooker))?;
+        let source = runtime.block_on(self.story.place.source(&names.observer))?;
         let expected = runtime.block_on(async {
             let books = shop.books().await?;
             let ids: Vec<_> = books
@@ -231,14 +231,14 @@ impl Scene<'_> {
     /// interrupted. A stall counts as done.
     fn until<M: PartialEq>(
         &mut self,
-        mut look: impl FnMut(&Runtime) -> Result<Progress<M>, Problem>,
+        mut poll: impl FnMut(&Runtime) -> Result<Progress<M>, Problem>,
     ) -> Result<bool, Problem> {
         let runtime = self.story.runtime;
         let mut last: Option<M> = None;
         let mut moved = Instant::now();
         loop {
             match runtime.block_on(self.next_event()) {
-                Event::Look => {}
+                Event::Poll => {}
                 Event::Interrupted => return Ok(false),
                 Event::Problem(problem) => return Err(problem),
                 Event::Kill => {
@@ -250,15 +250,15 @@ impl Scene<'_> {
                     continue;
                 }
             }
-            let progress = look(runtime)?;
+            let progress = poll(runtime)?;
             if progress.done {
                 return Ok(true);
             }
             if last.as_ref() != Some(&progress.mark) {
                 (last, moved) = (Some(progress.mark), Instant::now());
             }
-            if moved.elapsed() > PATIENCE {
-                tracing::error!(patience = ?PATIENCE, "the demo stalled; stopping");
+            if moved.elapsed() > STALL_TIMEOUT {
+                tracing::error!(patience = ?STALL_TIMEOUT, "the demo stalled; stopping");
                 return Ok(true);
             }
         }
@@ -277,7 +277,7 @@ impl Scene<'_> {
             () = self.interrupted.cancelled() => Event::Interrupted,
             () = self.sabotage.called() => Event::Kill,
             problem = problem => Event::Problem(problem),
-            () = tokio::time::sleep(LOOK) => Event::Look,
+            () = tokio::time::sleep(POLL_INTERVAL) => Event::Poll,
         }
     }
 
@@ -305,7 +305,7 @@ impl Scene<'_> {
 }
 
 enum Event {
-    Look,
+    Poll,
     Kill,
     Interrupted,
     Problem(Problem),
@@ -318,7 +318,7 @@ struct Progress<M> {
 }
 
 /// Starts the clients, which take the orders from one queue.
-async fn open_for_business(shop: &Arc<dyn Shop>, plan: &Plan) -> JoinSet<Result<(), Problem>> {
+async fn start_clients(shop: &Arc<dyn Shop>, plan: &Plan) -> JoinSet<Result<(), Problem>> {
     let orders: Arc<[PlannedOrder]> = plan.orders.as_slice().into();
     let next = Arc::new(AtomicUsize::new(0));
     let mut clients = JoinSet::new();

@@ -47,7 +47,7 @@ pub async fn run(args: &args::Send, settings: &Settings, output: Output) -> Resu
     let backend = backend(store)?;
     let admin = match args.dry_run {
         false => Some(backend.open(IfMissing::Create).await?.admin),
-        true if backend.is_to_be_made() => None,
+        true if backend.awaits_creation() => None,
         true => Some(backend.open(IfMissing::Fail).await?.admin),
     };
     let admin = admin.as_deref();
@@ -326,14 +326,14 @@ mod tests {
         let args::Command::Send(args) = cli.command else {
             unreachable!()
         };
-        let (sender, mut said) = mpsc::channel(BATCHES_AHEAD);
+        let (sender, mut received) = mpsc::channel(BATCHES_AHEAD);
         read(
             Box::new(&b"{\"a\":1}\n"[..]),
             &args,
             PAYLOAD_BYTES_MAX,
             &sender,
         );
-        assert!(matches!(said.try_recv(), Ok(Ok(Batch::Entries(all))) if all[0].end == 8));
-        assert!(matches!(said.try_recv(), Ok(Ok(Batch::End(8)))));
+        assert!(matches!(received.try_recv(), Ok(Ok(Batch::Entries(all))) if all[0].end == 8));
+        assert!(matches!(received.try_recv(), Ok(Ok(Batch::End(8)))));
     }
 }

@@ -16,7 +16,7 @@ use crate::config::StoreSettings;
 use crate::exit::Problem;
 
 /// The doctor's checks that report the steps for which this login lacked privileges.
-const RIGHTS: [&str; 3] = ["roles", "relay_settings", "function_rights"];
+const PRIVILEGE_CHECKS: [&str; 3] = ["roles", "relay_settings", "function_rights"];
 
 /// The open stores of this process, by URL and schema. A relay opens its store for delivery, for
 /// prepared messages and for inboxes, and `store.connections_max` must bound all of them together.
@@ -171,6 +171,6 @@ async fn undone(store: &dyn Admin) -> Vec<Finding> {
     });
     let undone = findings
         .into_iter()
-        .filter(|f| f.severity != Severity::Ok && RIGHTS.contains(&f.check.as_str()));
+        .filter(|f| f.severity != Severity::Ok && PRIVILEGE_CHECKS.contains(&f.check.as_str()));
     undone.collect()
 }

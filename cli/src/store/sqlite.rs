@@ -129,7 +129,7 @@ impl Backend for Sqlite {
         Ok((version?, Vec::new()))
     }
 
-    fn is_to_be_made(&self) -> bool {
+    fn awaits_creation(&self) -> bool {
         !self.path.exists()
     }
 }

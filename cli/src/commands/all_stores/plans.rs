@@ -333,7 +333,7 @@ impl<'a> Change<'a> {
             Kind::Resend(args, now) => {
                 let selection = resend::selection(args, ids.to_vec(), now);
                 let plan = operations::resend::plan(admin, &args.destination, selection).await?;
-                resend::tell(plan.preview(), admin, output).await?;
+                resend::print_result(plan.preview(), admin, output).await?;
                 let count = plan.preview().messages;
                 return Ok((Some(Plan::Resend(args, Box::new(plan))), count));
             }

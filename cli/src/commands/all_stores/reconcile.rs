@@ -15,7 +15,7 @@ use super::shared::check_broker;
 use super::sweep::{Done, Sweep};
 use super::{All, needs_one_store};
 use crate::args::Reconcile;
-use crate::commands::reconcile::{Compared, Said, scheduled_now, uses_broker};
+use crate::commands::reconcile::{Compared, Summary, scheduled_now, uses_broker};
 use crate::commands::{ask, hints};
 use crate::config::{Settings, StoreSettings};
 use crate::exit::{Exit, Problem};
@@ -38,7 +38,7 @@ const ONE_INBOX: &str = "Hint: every store was compared with the same inbox. If 
 #[derive(Serialize)]
 struct Found {
     #[serde(flatten)]
-    said: Said,
+    summary: Summary,
     /// Its messages whose ID another store has sent to the same inbox.
     shared_ids: u64,
     /// Its own verdict with a hint, unless that is `ok`.
@@ -52,14 +52,14 @@ struct Found {
 }
 
 impl Found {
-    fn new(said: Said, args: &Reconcile, one: &Settings) -> Self {
-        let verdict = || hints::usable(&said.verdict_text(args), one);
+    fn new(summary: Summary, args: &Reconcile, one: &Settings) -> Self {
+        let verdict = || hints::usable(&summary.verdict_text(args), one);
         Self {
-            verdict: (said.verdict != "ok").then(verdict),
-            exit: said.exit(args),
+            verdict: (summary.verdict != "ok").then(verdict),
+            exit: summary.exit(args),
             collisions: None,
             shared_ids: 0,
-            said,
+            summary,
         }
     }
 
@@ -74,7 +74,7 @@ impl Found {
             found.id
         );
         self.collisions = Some(text);
-        self.said.record_shared_ids(found.count);
+        self.summary.record_shared_ids(found.count);
         (self.shared_ids, self.exit) = (found.count, Exit::Failed);
     }
 }
@@ -126,12 +126,12 @@ pub async fn run(args: &Reconcile, all: &All<'_>) -> Result<Exit, Problem> {
             inbox: Some(store.inbox.clone()),
             shared_ids: Some(&shared_ids),
         };
-        let (said, missing) = Said::new(args, compared.compare(args, SILENT).await?);
+        let (summary, missing) = Summary::new(args, compared.compare(args, SILENT).await?);
         if resends && missing.count() > 0 {
-            let destination = said.report.destination.clone();
+            let destination = summary.report.destination.clone();
             lost.borrow_mut().insert(name(one), (destination, missing));
         }
-        Ok(Some(Found::new(said, args, one)))
+        Ok(Some(Found::new(summary, args, one)))
     });
     let mut done = done.await;
     let collisions = shared_ids.collisions().map_err(ReconcileError::Disk)?;
@@ -155,7 +155,7 @@ pub async fn run(args: &Reconcile, all: &All<'_>) -> Result<Exit, Problem> {
     })?;
     // A store may have no message of a topic. If none has, the topic is probably mistyped.
     let mut results = report.results().flatten();
-    let is_empty = results.all(|found| found.said.report.outbox.committed == 0);
+    let is_empty = results.all(|found| found.summary.report.outbox.committed == 0);
     Ok(match report.exit(0) {
         Exit::Ok if args.topic.is_some() && is_empty => Exit::NotFound,
         exit => exit,
@@ -168,7 +168,7 @@ fn inbox_hint(args: &Reconcile, report: &Report<Option<Found>>) -> &'static str 
     let mut ledgers = report
         .results()
         .flatten()
-        .flat_map(|one| &one.said.report.ledgers);
+        .flat_map(|one| &one.summary.report.ledgers);
     let has_nothing =
         |ledger: &LedgerReport| ledger.arrived == 0 && ledger.missing + ledger.unknown > 0;
     match args.inbox.iter().any(is_shared) && ledgers.any(has_nothing) {
@@ -256,7 +256,7 @@ async fn resend(
     for one in done {
         match (resent.remove(&one.store), &mut one.result) {
             (Some(Ok(count)), Ok(Some(found))) => {
-                found.exit = found.said.record_resend(args, count)
+                found.exit = found.summary.record_resend(args, count)
             }
             (Some(Err(failure)), result) => *result = Err(failure),
             _ => {}
@@ -265,28 +265,34 @@ async fn resend(
 }
 
 fn totals(args: &Reconcile, report: &Report<Option<Found>>) -> String {
-    let total = |count: &dyn Fn(&Said) -> u64| {
-        thousands(report.results().flatten().map(|one| count(&one.said)).sum())
+    let total = |count: &dyn Fn(&Summary) -> u64| {
+        thousands(
+            report
+                .results()
+                .flatten()
+                .map(|one| count(&one.summary))
+                .sum(),
+        )
     };
     let in_ledgers = |count: fn(&LedgerReport) -> u64| {
-        total(&|said| said.report.ledgers.iter().map(count).sum())
+        total(&|summary| summary.report.ledgers.iter().map(count).sum())
     };
     let mut text = format!(
         "{} committed, {} arrived, {} missing, {} unexpected, {} undecided, {} pruned, {} dead, \
          {} under way or waiting\n",
-        total(&|said| said.report.outbox.committed),
+        total(&|summary| summary.report.outbox.committed),
         in_ledgers(|ledger| ledger.arrived),
         in_ledgers(|ledger| ledger.missing),
         in_ledgers(|ledger| ledger.unexpected),
         in_ledgers(|ledger| ledger.unknown),
-        total(&|said| said.pruned),
-        total(&|said| {
-            let letters = said.report.ledgers.iter().map(|ledger| ledger.dead);
-            said.report.outbox.dead + letters.sum::<u64>()
+        total(&|summary| summary.pruned),
+        total(&|summary| {
+            let letters = summary.report.ledgers.iter().map(|ledger| ledger.dead);
+            summary.report.outbox.dead + letters.sum::<u64>()
         }),
-        total(&|said| {
-            let under_way = said.report.ledgers.iter().map(|ledger| ledger.under_way);
-            said.report.outbox.waiting + under_way.sum::<u64>()
+        total(&|summary| {
+            let under_way = summary.report.ledgers.iter().map(|ledger| ledger.under_way);
+            summary.report.outbox.waiting + under_way.sum::<u64>()
         }),
     );
     let shared_ids: u64 = report.results().flatten().map(|one| one.shared_ids).sum();
@@ -297,7 +303,7 @@ fn totals(args: &Reconcile, report: &Report<Option<Found>>) -> String {
         ));
     }
     if args.resend {
-        let resent = total(&|said| said.resent.unwrap_or(0));
+        let resent = total(&|summary| summary.resent.unwrap_or(0));
         text.push_str(&match args.consent.dry_run {
             true => format!("{resent} messages would be resent\n"),
             false => format!("queued {resent} messages for resend\n"),

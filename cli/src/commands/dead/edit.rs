@@ -27,7 +27,7 @@ pub(super) async fn run(
 ) -> Result<Exit, Problem> {
     let selection = &args.selection;
     let Some(patch) = args.patch.as_deref().map(patch).transpose()? else {
-        return tell(&by_hand(selection, admin, output).await?, output);
+        return print_result(&by_hand(selection, admin, output).await?, output);
     };
     if args.trial {
         return trial(args, patch, admin, output).await;
@@ -35,11 +35,11 @@ pub(super) async fn run(
     let (destination, messages) = (&selection.destination, messages(selection)?);
     let plan = edit::plan(admin, destination, &messages, patch, &output.bars()).await?;
     if selection.consent.dry_run {
-        return tell(plan.preview(), output);
+        return print_result(plan.preview(), output);
     }
     confirm(plan.preview().messages, selection, output)?;
     let report = plan.execute(admin, &output.bars()).await?;
-    tell(&report, output)
+    print_result(&report, output)
 }
 
 /// The result of `--trial`.
@@ -174,21 +174,21 @@ fn cannot(id: Uuid, problem: &str) -> Problem {
     Error::Uneditable { id, problem }.into()
 }
 
-pub(super) fn tell(said: &EditReport, output: Output) -> Result<Exit, Problem> {
-    output.emit(said, |said| {
-        let messages = thousands(said.messages);
-        let example = said
+pub(super) fn print_result(edited: &EditReport, output: Output) -> Result<Exit, Problem> {
+    output.emit(edited, |edited| {
+        let messages = thousands(edited.messages);
+        let example = edited
             .example
             .as_ref()
             .and_then(|e| serde_json::to_string_pretty(e).ok());
-        let waiting = match said.waiting {
+        let waiting = match edited.waiting {
             0 => String::new(),
             waiting => format!(
                 "; skipped {} that were already edited and are waiting for the relay",
                 thousands(waiting)
             ),
         };
-        match (said.dry_run, example) {
+        match (edited.dry_run, example) {
             (true, Some(example)) => {
                 format!(
                     "{messages} messages would be edited{waiting}; the first becomes\n{example}"
@@ -196,7 +196,7 @@ pub(super) fn tell(said: &EditReport, output: Output) -> Result<Exit, Problem> {
             }
             _ => format!(
                 "edited {messages} messages and queued them for resend to {}{waiting}",
-                said.destination
+                edited.destination
             ),
         }
     })?;

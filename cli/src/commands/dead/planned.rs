@@ -10,7 +10,7 @@ use super::retrying::{self, with_unselected};
 use super::{edit, matching};
 use crate::args::{DeadRetry, DeadSelection};
 use crate::commands::Opened;
-use crate::commands::resend::tell;
+use crate::commands::resend::print_result;
 use crate::exit::{Exit, Problem};
 
 /// A repair of dead or retrying messages.
@@ -48,7 +48,7 @@ impl<'a> Repair<'a> {
                 let plan = async {
                     let plan = dead::plan(admin, &args.destination, action, &messages).await?;
                     let preview = plan.preview(admin).await?;
-                    tell(&preview, admin, output).await?;
+                    print_result(&preview, admin, output).await?;
                     Ok((Plan::Request(args, plan), preview.messages))
                 };
                 with_unselected(Box::pin(plan), args, opened).await
@@ -58,7 +58,7 @@ impl<'a> Repair<'a> {
                 let plan = async {
                     let name = &args.destination;
                     let plan = editing::plan(admin, name, &messages, patch, &|_| {}).await?;
-                    edit::tell(plan.preview(), output)?;
+                    edit::print_result(plan.preview(), output)?;
                     let count = plan.preview().messages;
                     Ok((Plan::Edit(args, plan), count))
                 };
@@ -66,7 +66,7 @@ impl<'a> Repair<'a> {
             }
             Self::Retry(args) => {
                 let plan = retrying::plan_retry(args, ids, opened).await?;
-                retrying::tell(plan.preview(), opened).await?;
+                retrying::print_result(plan.preview(), opened).await?;
                 let count = plan.preview().messages;
                 Ok((Plan::Retry(plan), count))
             }
@@ -80,14 +80,16 @@ impl Plan<'_> {
         let (admin, output) = (opened.admin, opened.output);
         match self {
             Self::Request(args, plan) => {
-                let request = async { tell(&plan.execute(admin).await?, admin, output).await };
+                let request =
+                    async { print_result(&plan.execute(admin).await?, admin, output).await };
                 with_unselected(Box::pin(request), args, opened).await
             }
             Self::Edit(args, plan) => {
-                let edit = async { edit::tell(&plan.execute(admin, &|_| {}).await?, output) };
+                let edit =
+                    async { edit::print_result(&plan.execute(admin, &|_| {}).await?, output) };
                 with_unselected(Box::pin(edit), args, opened).await
             }
-            Self::Retry(plan) => retrying::tell(&plan.execute(admin).await?, opened).await,
+            Self::Retry(plan) => retrying::print_result(&plan.execute(admin).await?, opened).await,
         }
     }
 }

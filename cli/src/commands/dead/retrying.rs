@@ -23,7 +23,7 @@ pub(super) async fn retry(args: &DeadRetry, opened: Opened<'_>) -> Result<Exit, 
         true => plan.preview().clone(),
         false => plan.execute(opened.admin).await?,
     };
-    tell(&retried, opened).await
+    print_result(&retried, opened).await
 }
 
 /// Plans to retry `ids`, or without them what `args` select.
@@ -43,7 +43,7 @@ pub(super) async fn plan_retry(
     }
 }
 
-pub(super) async fn tell(retried: &Retried, opened: Opened<'_>) -> Result<Exit, Problem> {
+pub(super) async fn print_result(retried: &Retried, opened: Opened<'_>) -> Result<Exit, Problem> {
     let (name, admin, output) = (&retried.destination, opened.admin, opened.output);
     let when = resend::when(admin).await;
     output.emit(retried, |retried| {

@@ -14,7 +14,7 @@ use outbox_core::{Admin, Destination, Finding};
 use outbox_operations::difference;
 
 use super::configured::configuration;
-use super::relay::refuse_new_name;
+use super::relay::reject_new_name;
 use crate::args::Init;
 use crate::brokers;
 use crate::config::Settings;
@@ -52,7 +52,7 @@ pub async fn run(args: &Init, output: Output) -> Result<Exit, Problem> {
     if let Ok(open) = store.open(IfMissing::Fail).await
         && let Ok(stored) = open.admin.declared().await
     {
-        refuse_conflict(&plan, &stored, args.force)?;
+        reject_conflict(&plan, &stored, args.force)?;
     }
 
     let mut report = Report::new(&plan);
@@ -146,9 +146,9 @@ async fn missing_topics(settings: &Settings) -> Vec<String> {
 }
 
 /// A new file must not redirect another relay's destination, or resend its messages elsewhere.
-fn refuse_conflict(plan: &Plan, stored: &[Destination], force: bool) -> Result<(), Problem> {
+fn reject_conflict(plan: &Plan, stored: &[Destination], force: bool) -> Result<(), Problem> {
     if plan.keeps_file() {
-        return refuse_new_name(&plan.settings, stored);
+        return reject_new_name(&plan.settings, stored);
     }
     if force {
         return Ok(());
@@ -189,7 +189,7 @@ async fn declare(
     warnings: &mut Vec<String>,
 ) -> Result<(), Problem> {
     let stored = admin.declared().await?;
-    refuse_conflict(plan, &stored, force)?;
+    reject_conflict(plan, &stored, force)?;
     let configured = plan.settings.destinations.iter();
     let mut wanted: Vec<Destination> = configured.map(|d| d.destination.clone()).collect();
     if plan.keeps_file() {

@@ -44,16 +44,16 @@ pub async fn run(
         inbox: store.store.inbox_port(),
         shared_ids: None,
     };
-    let (said, missing) = Said::new(args, compared.compare(args, output).await?);
+    let (summary, missing) = Summary::new(args, compared.compare(args, output).await?);
     if let Some(path) = &args.html {
-        html::write(path, said.found(args))?;
+        html::write(path, summary.found(args))?;
     }
-    finish(args, &*store.admin, said, missing, settings, output).await
+    finish(args, &*store.admin, summary, missing, settings, output).await
 }
 
 /// What `--json` prints: the report, and the result of a resend.
 #[derive(Debug, Serialize)]
-pub(super) struct Said {
+pub(super) struct Summary {
     #[serde(flatten)]
     pub report: Report,
     /// `ok`, `failed` or `unknown`.
@@ -77,7 +77,7 @@ pub(super) struct Said {
     unseen: Unseen,
 }
 
-impl Said {
+impl Summary {
     /// Also returns the messages that `--resend` would send.
     pub fn new(args: &args::Reconcile, outcome: Outcome) -> (Self, Missing) {
         let unseen = outcome.unseen().clone();
@@ -88,7 +88,7 @@ impl Said {
         if args.undecided {
             missing.include_undecided();
         }
-        let mut said = Self {
+        let mut summary = Self {
             verdict: "",
             report,
             undecided: missing.undecided(),
@@ -100,8 +100,8 @@ impl Said {
             dry_run: args.resend && args.consent.dry_run,
             unseen,
         };
-        said.verdict = said.found(args).word();
-        (said, missing)
+        summary.verdict = summary.found(args).word();
+        (summary, missing)
     }
 
     fn found(&self, args: &args::Reconcile) -> Found<'_> {
@@ -172,29 +172,29 @@ impl Said {
 async fn finish(
     args: &args::Reconcile,
     admin: &dyn Admin,
-    mut said: Said,
+    mut summary: Summary,
     missing: Missing,
     settings: &Settings,
     output: Output,
 ) -> Result<Exit, Problem> {
     if !output.json {
-        let text = text::report(said.found(args), &said.verdict_text(args));
-        output.emit(&said, |_| hints::usable(&text, settings))?;
+        let text = text::report(summary.found(args), &summary.verdict_text(args));
+        output.emit(&summary, |_| hints::usable(&text, settings))?;
     }
-    let mut exit = said.exit(args);
+    let mut exit = summary.exit(args);
     if args.resend && !args.consent.dry_run && missing.count() > 0 {
-        let destination = &said.report.destination;
+        let destination = &summary.report.destination;
         if !args.consent.yes {
             resend::confirm(missing.count(), destination, output)?;
         }
         let count = reconcile::resend(admin, destination, missing, args.rate).await?;
-        exit = said.record_resend(args, count);
+        exit = summary.record_resend(args, count);
     }
-    if output.json || said.resent.is_some() {
+    if output.json || summary.resent.is_some() {
         let when = resend::when(admin).await;
-        output.emit(&said, |said| text::resent(said, when))?;
+        output.emit(&summary, |summary| text::resent(summary, when))?;
     }
-    let is_empty = said.verdict == "ok" && said.report.outbox.committed == 0;
+    let is_empty = summary.verdict == "ok" && summary.report.outbox.committed == 0;
     Ok(match args.topic {
         // Otherwise a mistyped topic would always pass.
         Some(_) if is_empty => Exit::NotFound,

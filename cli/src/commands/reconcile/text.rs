@@ -3,7 +3,7 @@
 use chrono::{DateTime, SecondsFormat, Utc};
 use outbox_reconcile::LedgerReport;
 
-use super::{Found, Said};
+use super::{Found, Summary};
 use crate::output::{line, table, thousands};
 
 pub(super) fn report(compared: Found<'_>, verdict: &str) -> String {
@@ -74,10 +74,10 @@ fn found(ledger: &LedgerReport) -> String {
     text
 }
 
-pub(super) fn resent(said: &Said, when: &str) -> String {
-    let messages = thousands(said.resent.unwrap_or(0));
-    let destination = &said.report.destination;
-    match (said.dry_run, said.resent) {
+pub(super) fn resent(summary: &Summary, when: &str) -> String {
+    let messages = thousands(summary.resent.unwrap_or(0));
+    let destination = &summary.report.destination;
+    match (summary.dry_run, summary.resent) {
         (_, Some(0)) => "nothing to resend".to_owned(),
         (true, _) => format!("{messages} messages would be resent to {destination}"),
         (false, _) => format!(

@@ -97,8 +97,8 @@ impl Found<'_> {
             .filter(|ledger| ledger.unknown > 0 && self.fails_on_undecided());
         let undecided: Vec<_> = undecided.map(|ledger| line(&ledger.name)).collect();
         match self.verdict() {
-            Verdict::Well => self.well(),
-            Verdict::Ill => format!("problems were found. Hint: {}", self.cures()),
+            Verdict::Well => self.success_text(),
+            Verdict::Ill => format!("problems were found. Hint: {}", self.hints()),
             Verdict::Unknown if undecided.is_empty() && self.unseen.has_dropped_partition => {
                 DROPPED.to_owned()
             }
@@ -116,7 +116,7 @@ impl Found<'_> {
     }
 
     /// Claims no more than was compared.
-    fn well(self) -> String {
+    fn success_text(self) -> String {
         let (unseen, pending) = (self.unseen, self.pending());
         let (pruned, absent) = (unseen.pruned_in_all(), unseen.absent_seqs);
         let early = unseen.before_start;
@@ -153,8 +153,8 @@ impl Found<'_> {
     }
 
     /// Returns the hint for each problem.
-    fn cures(self) -> String {
-        let cures = [
+    fn hints(self) -> String {
+        let hints = [
             (
                 self.sum(|ledger| ledger.missing),
                 "repeat the command with --resend to resend the missing messages",
@@ -175,9 +175,9 @@ impl Found<'_> {
             ),
             (self.sum(|ledger| ledger.unknown), self.undecided_hint()),
         ];
-        let cures = cures.iter().filter(|(count, _)| *count > 0);
-        let cures: Vec<_> = cures.map(|(_, cure)| *cure).collect();
-        cures.join("; ")
+        let hints = hints.iter().filter(|(count, _)| *count > 0);
+        let hints: Vec<_> = hints.map(|(_, cure)| *cure).collect();
+        hints.join("; ")
     }
 }
 

@@ -52,7 +52,7 @@ pub fn log_destinations(settings: &Settings) {
 }
 
 /// Rejects a renamed destination, which would send every retained message again.
-pub fn refuse_new_name(settings: &Settings, stored: &[Destination]) -> Result<(), Problem> {
+pub fn reject_new_name(settings: &Settings, stored: &[Destination]) -> Result<(), Problem> {
     let configuration = configuration(settings);
     let Some((old, new)) = difference::renamed(&configuration, stored) else {
         return Ok(());

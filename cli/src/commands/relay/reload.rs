@@ -205,8 +205,8 @@ fn keep_directories(old: &Settings, new: &mut Settings) -> Vec<String> {
 
 /// Returns the changed settings that only a restart applies.
 fn restart_settings(old: &Settings, new: &Settings) -> Vec<String> {
-    let before = old.in_force();
-    let mut changed = new.in_force();
+    let before = old.effective_values();
+    let mut changed = new.effective_values();
     changed.retain(|key, value| {
         !key.starts_with("broker.") && key != "store.url" && before.get(key) != Some(value)
     });
@@ -216,7 +216,7 @@ fn restart_settings(old: &Settings, new: &Settings) -> Vec<String> {
             keys.push(key.to_owned());
         }
     };
-    // `in_force` hides these values, or lacks them.
+    // `effective_values` hides these values, or lacks them.
     compare("store.url", &|s| source(&s.store.url));
     compare("store.password_command", &|s| {
         json!(s.store.password_command)

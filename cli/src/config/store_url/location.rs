@@ -61,7 +61,7 @@ impl Location {
                 let (server, database) = connector.place().rsplit_once('/').unwrap_or_default();
                 (Kind::Postgres, (server.to_owned(), database.to_owned()))
             }
-            StoreUrl::MySql(url) => (Kind::MySql, mysql::place(&url)?),
+            StoreUrl::MySql(url) => (Kind::MySql, mysql::server_and_database(&url)?),
             StoreUrl::Sqlite(path) => {
                 let path = resolved(&path).display().to_string();
                 (Kind::Sqlite, ("sqlite".to_owned(), path))

@@ -12,7 +12,7 @@ pub(super) fn check_url(url: &str) -> Result<(), String> {
 }
 
 /// Returns the server and the database of a valid URL.
-pub fn place(url: &str) -> Result<(String, String), String> {
+pub(super) fn server_and_database(url: &str) -> Result<(String, String), String> {
     let url = outbox_mysql::standard_url(url).unwrap_or_default();
     let (base, query) = url.split_once('?').unwrap_or((&url, ""));
     let options: MySqlConnectOptions = base.parse().map_err(|_| "invalid URL")?;

@@ -12,6 +12,6 @@ pub(super) fn check_url(_: &str) -> Result<(), String> {
     Err(MISSING.to_owned())
 }
 
-pub fn place(_: &str) -> Result<(String, String), String> {
+pub(super) fn server_and_database(_: &str) -> Result<(String, String), String> {
     Err(MISSING.to_owned())
 }

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::log::LogPlace;
+use super::log::DemoLog;
 use crate::commands::{reconcile, ui, watching};
 use crate::config::{Overrides, Secret, Settings};
 use crate::exit::{Exit, Problem};
@@ -153,7 +153,7 @@ async fn start(
         .admin
         .declare(&destinations.collect::<Vec<_>>())
         .await?;
-    let log = |name| LogPlace::at(Secret::new(format!("log:{}", folder.join(name).display())));
+    let log = |name| DemoLog::at(Secret::new(format!("log:{}", folder.join(name).display())));
     let (orders, payments) = (log("orders")?, log("payments")?);
     let brokers = BTreeMap::from([
         (
