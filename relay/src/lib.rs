@@ -60,5 +60,5 @@ pub use options::{
 pub use outbox_core::{InvalidSchedule, Schedule, Zone};
 pub use outbox_operations::difference::Configured;
 pub use relay::Relay;
-pub use runtime::bell::Bell;
+pub use runtime::wake_up::Bell;
 pub use stores::{MultiStoreOptions, MultiStoreRelay, OpenedStore, StoreSet, StoreSource};

@@ -16,6 +16,7 @@ pub(crate) const MAINTENANCE: &str = "outbox_relay::maintenance";
 pub(crate) const RECONCILING: &str = "outbox_relay::reconciling";
 pub(crate) const REPORT: &str = "outbox_relay::report";
 pub(crate) const STORE_RELAY: &str = "outbox_relay::store_relay";
+pub(crate) const STORE_WORKER: &str = "outbox_relay::stores::tender";
 pub(crate) const SUPERVISOR: &str = "outbox_relay::supervisor";
 pub(crate) const SUPERVISOR_LEASES: &str = "outbox_relay::supervisor::leases";
 pub(crate) const SURVEY: &str = "outbox_relay::survey";

@@ -17,7 +17,7 @@ use crate::leadership::store_relay::StoreRelay;
 use crate::limits;
 use crate::monitoring::health::{Health, Watched};
 use crate::options::{Checks, RelayOptions, StoreOptions};
-use crate::runtime::bell::Bell;
+use crate::runtime::wake_up::Bell;
 
 /// Sends what is pending in one store, sharing its destinations with the other relays there.
 pub struct Relay(OnlyStore);

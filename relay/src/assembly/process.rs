@@ -17,8 +17,8 @@ use crate::monitoring::health::Health;
 use crate::monitoring::http::{HttpServer, Monitored};
 use crate::monitoring::telemetry;
 use crate::options::RelayOptions;
-use crate::runtime::bell::Bell;
 use crate::runtime::services::Services;
+use crate::runtime::wake_up::Bell;
 use crate::{limits, prepared};
 
 pub(crate) struct Process {

@@ -16,8 +16,8 @@ use crate::leadership::store_relay::StoreRelay;
 use crate::monitoring::health::Health;
 use crate::monitoring::telemetry;
 use crate::options::RelayOptions;
-use crate::runtime::bell::Bell;
 use crate::runtime::timeout::bounded_by;
+use crate::runtime::wake_up::Bell;
 use crate::{limits, logger};
 
 /// How soon a relay learns of a timer that is earlier than those it knows. It is half of the second

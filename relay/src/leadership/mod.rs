@@ -7,8 +7,8 @@
 //! - `store_relay` is a supervisor's input, and `scope` is where it reports.
 
 mod balance;
-mod beat;
 mod board;
+mod heartbeat;
 pub(crate) mod lead;
 mod report;
 pub(crate) mod scope;

@@ -7,8 +7,8 @@ use outbox_core::Store;
 
 use crate::brokers::set::{BrokerSet, Brokers};
 use crate::options::{Checks, Reconciling, RelayOptions, StoreOptions};
-use crate::runtime::bell::Bell;
 use crate::runtime::clock::StoreClock;
+use crate::runtime::wake_up::Bell;
 
 #[derive(Clone)]
 pub(crate) struct StoreRelay {

@@ -15,8 +15,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::brokers::set::Brokers;
 use crate::delivery::context::commons::Commons;
-use crate::leadership::beat::{Beaten, beat};
 use crate::leadership::board::Observer;
+use crate::leadership::heartbeat::{Beaten, beat};
 use crate::leadership::lead::LeadEnd;
 use crate::leadership::scope::{Scope, routine};
 use crate::leadership::store_relay::StoreRelay;

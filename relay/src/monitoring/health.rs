@@ -11,7 +11,7 @@ use outbox_core::{Clock, ConsumerStatus};
 use serde::Serialize;
 
 use crate::monitoring::http::Monitored;
-use crate::runtime::bell::Bell;
+use crate::runtime::wake_up::Bell;
 
 /// The relay's health, which all its parts update. Cheap to clone.
 #[derive(Clone, Debug, Default)]

@@ -11,8 +11,8 @@ use super::{PreparedClient, PreparedOptions};
 use crate::limits::{PREPARED_CHECKS_AT_ONCE, PREPARED_CLAIM, PREPARED_LOOK, STORE_CALL_MAX};
 use crate::monitoring::telemetry;
 use crate::monitoring::text::cut;
-use crate::runtime::bell::Bell;
 use crate::runtime::timeout::bounded_by;
+use crate::runtime::wake_up::Bell;
 
 /// Checks the messages of each client independently, so an unresponsive client delays no other.
 /// Never ends. A check that is dropped is repeated later.

@@ -17,7 +17,7 @@ use crate::alerts::Alerts;
 use crate::error::HttpError;
 use crate::monitoring::health::Health;
 use crate::options::{PreparedClient, PreparedOptions};
-use crate::runtime::bell::Bell;
+use crate::runtime::wake_up::Bell;
 use server::Server;
 
 /// Everything that a relay does about prepared messages.

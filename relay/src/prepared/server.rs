@@ -30,8 +30,8 @@ use crate::limits::{
 use crate::monitoring::http::BoundedListener;
 use crate::monitoring::telemetry;
 use crate::options::Turn;
-use crate::runtime::bell::Bell;
 use crate::runtime::timeout::bounded_by;
+use crate::runtime::wake_up::Bell;
 
 /// The API's contract, for authors of clients.
 // A symbolic link to docs/openapi/prepared.json, which `cargo package` replaces with the file.

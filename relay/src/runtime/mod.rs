@@ -1,7 +1,7 @@
 //! Time, tasks and wake-ups.
 
-pub(crate) mod bell;
 pub(crate) mod clock;
 pub(crate) mod services;
 pub(crate) mod signal;
 pub(crate) mod timeout;
+pub(crate) mod wake_up;

@@ -15,9 +15,9 @@ use tracing::Instrument;
 
 use super::set::Tended;
 use super::shared::Shared;
-use super::tender::{has_work, served};
 use super::upkeep::Upkeep;
 use super::wake::{Purpose, Wake};
+use super::worker::{has_work, served};
 use crate::assembly::jobs::{Job, inspect, warn_of_unreconciled};
 use crate::assembly::once::{Drained, Finish, OUTAGE_MAX};
 use crate::jobs::consumers::Watcher;

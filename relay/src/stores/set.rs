@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::server::Server;
 use super::source::StoreSource;
 use crate::monitoring::gauges::Gauges;
-use crate::runtime::bell::Bell;
+use crate::runtime::wake_up::Bell;
 
 pub(super) type Sources = BTreeMap<String, Arc<dyn StoreSource>>;
 

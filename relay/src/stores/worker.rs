@@ -17,6 +17,7 @@ use super::source::StoreSource;
 use super::upkeep::Upkeep;
 use super::wake::{Purpose, Wake, Woken};
 use crate::leadership::scope::Scope;
+use crate::logger;
 use crate::monitoring::telemetry;
 
 pub(super) struct Tender {
@@ -261,6 +262,7 @@ impl Tender {
         };
         let next = self.schedule.next(self.now(), found);
         tracing::debug!(
+            target: logger::STORE_WORKER,
             ?found,
             ?next,
             serves = self.schedule.serves(),
@@ -279,7 +281,7 @@ impl Tender {
 
     fn woke(&mut self, woken: &Woken) {
         let (sent, phase) = (woken.situation.sent, woken.situation.phase);
-        tracing::debug!(sent, ?phase, "the store is dormant again");
+        tracing::debug!(target: logger::STORE_WORKER, sent, ?phase, "the store is dormant again");
         Failure::end(&mut self.failure, (&self.scope.alerts, &self.store));
         self.schedule
             .woke(self.now(), &woken.situation, woken.sent_at);
