@@ -140,7 +140,7 @@ impl Relay {
         let watched = Arc::new(Watched {
             health: health.clone(),
             clock: relay.options.clock.clone(),
-            patience: relay.options.lease_ttl * 3,
+            silence_max: relay.options.lease_ttl * 3,
             bell: relay.bell.clone(),
         });
         let store = Some(relay.store.clone());

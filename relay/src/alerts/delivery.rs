@@ -8,7 +8,7 @@ use outbox_core::{Alert, AlertOrigin, AlertSink};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::webhook::NotTaken;
+use super::webhook::NotAccepted;
 use crate::limits;
 use crate::monitoring::telemetry;
 use crate::options::Backoff;
@@ -71,7 +71,7 @@ async fn send(sink: &dyn AlertSink, alert: &Alert, origin: &AlertOrigin) -> Resu
 }
 
 fn classify(error: &(dyn Error + Send + Sync + 'static)) -> Retry {
-    match error.downcast_ref::<NotTaken>() {
+    match error.downcast_ref::<NotAccepted>() {
         Some(response) if response.is_busy() => Retry::Busy(response.retry_after),
         Some(_) => Retry::Never,
         None if error.is::<reqwest::Error>() => Retry::Busy(None),

@@ -100,7 +100,7 @@ impl Dispatcher {
             }
             self.add_counts();
             let notices = self.groups.due(self.began.elapsed());
-            let notices = self.still_so(notices).await;
+            let notices = self.drop_outdated(notices).await;
             if notices.iter().any(|n| n.state == AlertState::Firing) {
                 self.until_saved().await;
             }
@@ -138,7 +138,7 @@ impl Dispatcher {
 
     /// Leaves out messages that were dead and have been resent or discarded while their notice
     /// waited.
-    async fn still_so(&self, mut notices: Vec<Event>) -> Vec<Event> {
+    async fn drop_outdated(&self, mut notices: Vec<Event>) -> Vec<Event> {
         let doubtful = |event: &Event| event.waited && event.kind == AlertKind::Dead;
         let Some(store) = self.store.as_ref().filter(|_| notices.iter().any(doubtful)) else {
             return notices;

@@ -100,13 +100,13 @@ fn lasts(kind: AlertKind) -> bool {
 /// The last notice of one alert, and its next one.
 #[derive(Debug)]
 struct Group {
-    said_at: Duration,
-    said: AlertState,
+    sent_at: Duration,
+    sent_state: AlertState,
     /// The condition that is firing, and since when.
     lasting: Option<(Event, Duration)>,
     waiting: Option<Event>,
     /// When the last event arrived.
-    heard_at: Duration,
+    last_event_at: Duration,
 }
 
 /// All groups. Times are since some fixed point.
@@ -137,8 +137,8 @@ impl Groups {
         if event.is_inherited {
             // Many stores can share the alert, and each of them resolves it.
             let is_known = self.groups.get(&key).is_some_and(|group| {
-                let is_firing = group.said == AlertState::Firing || group.waiting.is_some();
-                is_firing || now.saturating_sub(group.said_at) < self.interval
+                let is_firing = group.sent_state == AlertState::Firing || group.waiting.is_some();
+                is_firing || now.saturating_sub(group.sent_at) < self.interval
             });
             if !is_known {
                 self.begin(key, event, now);
@@ -151,20 +151,20 @@ impl Groups {
             }
             return;
         };
-        group.heard_at = now;
+        group.last_event_at = now;
         if lasts(event.kind) {
             group.lasting = (event.state == AlertState::Firing).then(|| (event.clone(), now));
         }
-        let quiet = now.saturating_sub(group.said_at) >= self.interval;
+        let quiet = now.saturating_sub(group.sent_at) >= self.interval;
         // The resolution of a sent alert goes out at once, because an operator is waiting for it.
-        let ends = event.state == AlertState::Resolved && group.said == AlertState::Firing;
+        let ends = event.state == AlertState::Resolved && group.sent_state == AlertState::Firing;
         match (&mut group.waiting, event.state) {
-            (None, AlertState::Resolved) if group.said == AlertState::Resolved => {}
+            (None, AlertState::Resolved) if group.sent_state == AlertState::Resolved => {}
             (waiting @ Some(_), AlertState::Resolved) if !ends => *waiting = None,
             (waiting, _) if ends || (quiet && waiting.is_none()) => {
                 *waiting = None;
-                group.said_at = now;
-                group.said = event.state;
+                group.sent_at = now;
+                group.sent_state = event.state;
                 self.ready.push(event);
             }
             (Some(waiting), _) => {
@@ -183,17 +183,17 @@ impl Groups {
         if self.groups.len() >= groups_max {
             let silent = self.groups.iter().filter(|(_, g)| g.waiting.is_none());
             let oldest = silent
-                .min_by_key(|(_, g)| (g.said == AlertState::Firing, g.said_at))
+                .min_by_key(|(_, g)| (g.sent_state == AlertState::Firing, g.sent_at))
                 .map(|(k, _)| k.clone());
             oldest.and_then(|k| self.groups.remove(&k));
         }
         let is_lasting = lasts(event.kind) && event.state == AlertState::Firing;
         let group = Group {
-            said_at: now,
-            said: event.state,
+            sent_at: now,
+            sent_state: event.state,
             lasting: is_lasting.then(|| (event.clone(), now)),
             waiting: None,
-            heard_at: now,
+            last_event_at: now,
         };
         self.groups.insert(key, group);
         self.ready.push(event);
@@ -202,15 +202,16 @@ impl Groups {
     /// Returns the notices that are due.
     pub(crate) fn due(&mut self, now: Duration) -> Vec<Event> {
         for group in self.groups.values_mut() {
-            if now.saturating_sub(group.said_at) >= self.interval
+            if now.saturating_sub(group.sent_at) >= self.interval
                 && let Some(mut event) = group.waiting.take()
             {
-                event.waited = now.saturating_sub(group.heard_at) >= limits::ALERT_SETTLED_AFTER;
-                group.said_at = now;
-                group.said = event.state;
+                event.waited =
+                    now.saturating_sub(group.last_event_at) >= limits::ALERT_SETTLED_AFTER;
+                group.sent_at = now;
+                group.sent_state = event.state;
                 self.ready.push(event);
             }
-            if now.saturating_sub(group.said_at) >= limits::ALERT_AGAIN_AFTER
+            if now.saturating_sub(group.sent_at) >= limits::ALERT_AGAIN_AFTER
                 && let Some((event, since)) = &group.lasting
             {
                 let hours = now.saturating_sub(*since).as_secs() / 3_600;
@@ -218,7 +219,7 @@ impl Groups {
                     text: format!("still firing after {hours} hours: {}", event.text),
                     ..event.clone()
                 });
-                group.said_at = now;
+                group.sent_at = now;
             }
         }
         std::mem::take(&mut self.ready)
@@ -232,9 +233,9 @@ impl Groups {
                 && !notices[at + 1..].iter().any(|e| e.looks_like(event))
         };
         let other = |(_, ended): (usize, &Event)| {
-            let said = self.groups.values();
-            let said = said.filter(|group| group.said == AlertState::Firing);
-            let lasting = said.filter_map(|group| group.lasting.as_ref());
+            let sent_state = self.groups.values();
+            let sent_state = sent_state.filter(|group| group.sent_state == AlertState::Firing);
+            let lasting = sent_state.filter_map(|group| group.lasting.as_ref());
             let others = lasting.filter(|(event, _)| event.looks_like(ended));
             let (event, _) = others.max_by_key(|(_, since)| *since)?;
             Some(Event {
@@ -249,8 +250,8 @@ impl Groups {
     /// Returns when the next notice is due.
     pub(crate) fn next(&self) -> Option<Duration> {
         let next = |group: &Group| match (&group.waiting, &group.lasting) {
-            (Some(_), _) => Some(group.said_at + self.interval),
-            (None, Some(_)) => Some(group.said_at + limits::ALERT_AGAIN_AFTER),
+            (Some(_), _) => Some(group.sent_at + self.interval),
+            (None, Some(_)) => Some(group.sent_at + limits::ALERT_AGAIN_AFTER),
             (None, None) => None,
         };
         self.groups.values().filter_map(next).min()
@@ -322,8 +323,8 @@ mod tests {
         assert!(groups.due(at(0)).is_empty());
         groups.add(event(AlertKind::Outage, AlertState::Firing, 1), at(1));
         groups.add(event(AlertKind::Outage, AlertState::Resolved, 1), at(2));
-        let said: Vec<_> = groups.due(at(2)).iter().map(|e| e.state).collect();
-        assert_eq!(said, [AlertState::Firing, AlertState::Resolved]);
+        let sent: Vec<_> = groups.due(at(2)).iter().map(|e| e.state).collect();
+        assert_eq!(sent, [AlertState::Firing, AlertState::Resolved]);
     }
 
     #[test]
@@ -364,16 +365,16 @@ mod tests {
     #[test]
     fn flapping_is_said_once_in_an_interval() {
         let mut groups = Groups::new(MINUTE);
-        let mut said = 0;
+        let mut sent = 0;
         for second in 0..120 {
             let state = match second % 2 {
                 0 => AlertState::Firing,
                 _ => AlertState::Resolved,
             };
             groups.add(event(AlertKind::Outage, state, 1), at(second));
-            said += groups.due(at(second)).len();
+            sent += groups.due(at(second)).len();
         }
-        assert!((2..=6).contains(&said), "{said}");
+        assert!((2..=6).contains(&sent), "{sent}");
     }
 
     #[test]

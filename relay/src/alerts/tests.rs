@@ -23,20 +23,20 @@ fn a_state_that_found_no_room_is_said_when_it_is_next_looked_at() {
     let (alerts, mut inbox) = narrow();
     let outage = || alerts.fire(AlertKind::Outage, Some("d"), || "it began".to_owned());
     let recovery = || alerts.resolve(AlertKind::Outage, Some("d"), || "it ended".to_owned());
-    let mut said = || inbox.try_recv().ok().map(|event| event.text);
+    let mut next_text = || inbox.try_recv().ok().map(|event| event.text);
     let other = |name| alerts.fire(AlertKind::Lag, Some(name), || "other".to_owned());
     other("a");
     outage();
-    assert_eq!(said().as_deref(), Some("other"));
+    assert_eq!(next_text().as_deref(), Some("other"));
     outage();
-    assert_eq!(said().as_deref(), Some("it began"));
+    assert_eq!(next_text().as_deref(), Some("it began"));
     other("b");
     recovery();
-    assert_eq!(said().as_deref(), Some("other"));
+    assert_eq!(next_text().as_deref(), Some("other"));
     recovery();
-    assert_eq!(said().as_deref(), Some("it ended"));
+    assert_eq!(next_text().as_deref(), Some("it ended"));
     recovery();
-    assert_eq!(said(), None);
+    assert_eq!(next_text(), None);
 }
 
 #[test]

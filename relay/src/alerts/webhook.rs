@@ -50,12 +50,12 @@ pub enum InvalidWebhook {
 /// The webhook responded, but did not accept the alert.
 #[derive(Debug, thiserror::Error)]
 #[error("post the alert: the webhook returned {status}")]
-pub(super) struct NotTaken {
+pub(super) struct NotAccepted {
     status: reqwest::StatusCode,
     pub retry_after: Option<Duration>,
 }
 
-impl NotTaken {
+impl NotAccepted {
     /// Returns whether the same request may succeed later.
     pub(super) fn is_busy(&self) -> bool {
         self.status.is_server_error() || matches!(self.status.as_u16(), 408 | 425 | 429)
@@ -146,7 +146,7 @@ impl AlertSink for WebhookSink {
         match status.is_success() {
             true => Ok(()),
             // A redirect is not followed, so the alert was not delivered.
-            false => Err(NotTaken {
+            false => Err(NotAccepted {
                 status,
                 retry_after: retry_after(response.headers()),
             }

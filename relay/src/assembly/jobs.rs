@@ -1,8 +1,8 @@
 //! The one list of a store's periodic jobs.
 //!
 //! The only store of a daemon runs each job in a loop. A single run, and a store that is awake only
-//! now and then, run [`Rounds`]. Every match on [`Job`] is exhaustive, so a new job does not
-//! compile until each mode has decided on it.
+//! now and then, run [`Rounds`]. Every match on [`PeriodicJob`] is exhaustive, so a new job does
+//! not compile until each mode has decided on it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::jobs::checks::Checker;
 use crate::jobs::consumers::Watcher;
-use crate::jobs::maintenance::Housekeeper;
+use crate::jobs::maintenance::Maintainer;
 use crate::jobs::open_alerts::AlertKeeper;
 use crate::jobs::quiet::Quiet;
 use crate::jobs::reconciling::{Auditor, Overdue};
@@ -29,7 +29,7 @@ use crate::runtime::services::Services;
 const INSPECTION_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Job {
+pub(crate) enum PeriodicJob {
     Maintenance,
     Reconciliation,
     Consumers,
@@ -43,7 +43,7 @@ pub(crate) enum Job {
 
 /// When a single run does a job, relative to its delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum Timing {
     Before,
     Beside,
     After,
@@ -51,7 +51,7 @@ enum Stage {
     Last,
 }
 
-impl Job {
+impl PeriodicJob {
     pub const ALL: [Self; 8] = [
         Self::Maintenance,
         Self::Reconciliation,
@@ -63,20 +63,20 @@ impl Job {
         Self::WakeUps,
     ];
 
-    fn stage(self) -> Option<Stage> {
+    fn timing(self) -> Option<Timing> {
         match self {
-            Self::Timers => Some(Stage::Before),
-            Self::Maintenance => Some(Stage::Beside),
-            Self::Consumers | Self::Checks | Self::BacklogGauges => Some(Stage::After),
-            Self::Reconciliation => Some(Stage::Last),
+            Self::Timers => Some(Timing::Before),
+            Self::Maintenance => Some(Timing::Beside),
+            Self::Consumers | Self::Checks | Self::BacklogGauges => Some(Timing::After),
+            Self::Reconciliation => Some(Timing::Last),
             Self::History | Self::WakeUps => None,
         }
     }
 
-    fn at(stage: Stage) -> impl Iterator<Item = Self> {
+    fn at(timing: Timing) -> impl Iterator<Item = Self> {
         Self::ALL
             .into_iter()
-            .filter(move |job| job.stage() == Some(stage))
+            .filter(move |job| job.timing() == Some(timing))
     }
 
     /// Starts the job's loop. Timers end at `shutdown`, and the others with `services`.
@@ -91,7 +91,7 @@ impl Job {
         let (quiet, stop) = (Quiet::new(options.poll_idle), services.stop.clone());
         match self {
             Self::Maintenance => {
-                if let Some(keeper) = Housekeeper::new(options, relay.max_bytes, scope) {
+                if let Some(keeper) = Maintainer::new(options, relay.max_bytes, scope) {
                     services.spawn(keeper.run(store, options.clock.clone(), quiet, stop));
                 }
             }
@@ -126,7 +126,7 @@ impl Job {
                 });
             }
             Self::WakeUps => {
-                services.spawn(relay.bell.clone().pass_on(store, options.poll_idle, stop))
+                services.spawn(relay.bell.clone().forward(store, options.poll_idle, stop))
             }
         }
     }
@@ -134,7 +134,7 @@ impl Job {
 
 /// What the jobs of a store remember from one round to the next. It holds no connection.
 pub(crate) struct Rounds {
-    pub keeper: Option<Housekeeper>,
+    pub keeper: Option<Maintainer>,
     pub checker: Checker,
     watcher: Watcher,
     pub alerts: AlertKeeper,
@@ -142,13 +142,13 @@ pub(crate) struct Rounds {
     /// In a single run, other stores may still have to deliver.
     pub defers_last_jobs: bool,
     scope: Scope,
-    finished_at: BTreeMap<Job, Instant>,
+    finished_at: BTreeMap<PeriodicJob, Instant>,
 }
 
 impl Rounds {
     pub fn new(options: &RelayOptions, max_bytes: Option<u64>, scope: &Scope) -> Self {
         Self {
-            keeper: Housekeeper::new(options, max_bytes, scope),
+            keeper: Maintainer::new(options, max_bytes, scope),
             checker: Checker::new(scope),
             watcher: Watcher::new(scope),
             alerts: AlertKeeper::new(scope),
@@ -160,7 +160,7 @@ impl Rounds {
     }
 
     /// Returns whether `job` has finished no round within `interval`.
-    pub fn is_due(&self, job: Job, interval: Duration) -> bool {
+    pub fn is_due(&self, job: PeriodicJob, interval: Duration) -> bool {
         self.finished_at
             .get(&job)
             .is_none_or(|at| at.elapsed() >= interval)
@@ -169,31 +169,34 @@ impl Rounds {
     /// Runs one round of `job`. Only timers return an error: the others log or alert.
     ///
     /// Dropping the future rolls maintenance or timers back. The other jobs write only alerts.
-    pub async fn run(&mut self, job: Job, relay: &StoreRelay) -> Result<(), StoreError> {
+    pub async fn run(&mut self, job: PeriodicJob, relay: &StoreRelay) -> Result<(), StoreError> {
         if matches!(
             job,
-            Job::Maintenance | Job::Reconciliation | Job::Consumers | Job::Checks
+            PeriodicJob::Maintenance
+                | PeriodicJob::Reconciliation
+                | PeriodicJob::Consumers
+                | PeriodicJob::Checks
         ) {
             self.alerts.prepare(relay).await;
         }
         let (store, scope) = (&*relay.store, &self.scope);
         match job {
-            Job::Maintenance => {
+            PeriodicJob::Maintenance => {
                 if let Some(keeper) = &mut self.keeper {
                     keeper.finish(store, &*relay.options.clock).await;
                 }
             }
-            Job::Consumers => self.watcher.round(inboxes::watched(relay, scope)).await,
-            Job::Checks => {
+            PeriodicJob::Consumers => self.watcher.round(inboxes::watched(relay, scope)).await,
+            PeriodicJob::Checks => {
                 if let Some(checks) = verdict::checks(relay, scope) {
                     self.checker.round(&*checks).await;
                 }
             }
-            Job::BacklogGauges => self.alerts.round(relay).await,
-            Job::Timers => Timers::new(relay).drain().await?,
-            Job::Reconciliation => self.overdue.compare(relay).await,
+            PeriodicJob::BacklogGauges => self.alerts.round(relay).await,
+            PeriodicJob::Timers => Timers::new(relay).drain().await?,
+            PeriodicJob::Reconciliation => self.overdue.compare(relay).await,
             // These need a store that stays open: for a rate and a listener.
-            Job::History | Job::WakeUps => {}
+            PeriodicJob::History | PeriodicJob::WakeUps => {}
         }
         self.finished_at.insert(job, Instant::now());
         Ok(())
@@ -201,7 +204,7 @@ impl Rounds {
 
     /// Does the jobs of a single run that add to what it delivers.
     pub async fn before_delivery(&mut self, relay: &StoreRelay) -> Result<(), StoreError> {
-        for job in Job::at(Stage::Before) {
+        for job in PeriodicJob::at(Timing::Before) {
             self.run(job, relay).await?;
         }
         Ok(())
@@ -209,7 +212,7 @@ impl Rounds {
 
     /// Does the jobs of a single run that are independent of delivery.
     pub async fn beside_delivery(&mut self, relay: &StoreRelay) {
-        for job in self.unfinished(Stage::Beside) {
+        for job in self.unfinished(Timing::Beside) {
             self.run(job, relay).await.ok();
         }
     }
@@ -217,15 +220,15 @@ impl Rounds {
     /// Does the jobs of a single run that inspect what it leaves.
     pub async fn after_delivery(&mut self, relay: &StoreRelay) {
         self.checker.skip_confirmation();
-        for job in self.unfinished(Stage::After) {
+        for job in self.unfinished(Timing::After) {
             inspect(job, self.run(job, relay)).await;
             self.finished_at.insert(job, Instant::now());
         }
         // No earlier run may have seen a time of the schedule, so the first one compares.
         let plan = self.overdue.plan(relay, DateTime::UNIX_EPOCH);
-        inspect(Job::Reconciliation, plan).await;
+        inspect(PeriodicJob::Reconciliation, plan).await;
         if !self.defers_last_jobs {
-            for job in self.unfinished(Stage::Last) {
+            for job in self.unfinished(Timing::Last) {
                 self.run(job, relay).await.ok();
             }
         }
@@ -233,18 +236,18 @@ impl Rounds {
 
     /// Returns whether a single run still owes this store a reconciliation.
     pub fn owes_reconciliation(&self) -> bool {
-        self.overdue.is_due() && !self.unfinished(Stage::Last).is_empty()
+        self.overdue.is_due() && !self.unfinished(Timing::Last).is_empty()
     }
 
     /// Returns whether a single run has done every job for this store.
     pub fn is_complete(&self) -> bool {
-        self.unfinished(Stage::Beside).is_empty()
-            && self.unfinished(Stage::After).is_empty()
+        self.unfinished(Timing::Beside).is_empty()
+            && self.unfinished(Timing::After).is_empty()
             && !self.owes_reconciliation()
     }
 
-    fn unfinished(&self, stage: Stage) -> Vec<Job> {
-        Job::at(stage)
+    fn unfinished(&self, timing: Timing) -> Vec<PeriodicJob> {
+        PeriodicJob::at(timing)
             .filter(|job| !self.finished_at.contains_key(job))
             .collect()
     }
@@ -262,7 +265,7 @@ pub(crate) fn warn_of_unreconciled(stores: usize) {
 }
 
 /// Bounds a round that only reads, so that an inbox that hangs cannot hold up a single run.
-pub(crate) async fn inspect(job: Job, round: impl Future) {
+pub(crate) async fn inspect(job: PeriodicJob, round: impl Future) {
     if timeout(INSPECTION_TIMEOUT, round).await.is_err() {
         tracing::warn!(?job, "abandoned a job after {INSPECTION_TIMEOUT:?}");
     }

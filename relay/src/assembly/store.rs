@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::guards::{self, Opening};
-use super::jobs::{Job, Rounds, warn_of_unreconciled};
+use super::jobs::{PeriodicJob, Rounds, warn_of_unreconciled};
 use super::once::{self, Drained, Finish};
 use crate::error::RelayError;
 use crate::jobs::open_alerts::while_saving;
@@ -41,7 +41,7 @@ impl OnlyStore {
             () = shutdown.cancelled() => return Ok(()),
         }
         let mut services = Services::default();
-        for job in Job::ALL {
+        for job in PeriodicJob::ALL {
             job.spawn(&self.relay, scope, &mut services, shutdown);
         }
         Supervisor::new(&self.relay, scope, shutdown)

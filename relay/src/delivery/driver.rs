@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep_until};
 use tracing::Instrument;
 
 use super::io::{execute, publish};
-use super::machine::{Chance, Command, Delivery, Event, Notice, Now, Returned};
+use super::machine::{Allowance, Command, Delivery, Event, Notice, Now, Returned};
 use super::status::BrokerCondition;
 use super::{Ended, unexpected};
 use crate::delivery::context::Context;
@@ -114,7 +114,7 @@ impl Driver {
 
     async fn work(&mut self, session: &mut dyn Session) -> Result<Ended, Ended> {
         let version = session.opened().control_version;
-        let (mut control, mut rings) = (self.context.control.clone(), 0);
+        let (mut control, mut wake_ups_seen) = (self.context.control.clone(), 0);
         let context = self.context.clone();
         let mut ending: Option<(Ended, Instant)> = None;
         let proven_at = Instant::now() + context.options.stall_timeout();
@@ -142,16 +142,16 @@ impl Driver {
             {
                 self.machine
                     .wind_up(context.broker.capabilities().drops_duplicates, now);
-                let chance = self.chance(session, now, true);
-                if let Some(command) = self.machine.next_command(now, &chance) {
+                let allowance = self.allowance(session, now, true);
+                if let Some(command) = self.machine.next_command(now, &allowance) {
                     let event = execute(&context, session, command, None).await;
                     self.machine.step(now, Some(event.map_err(Ended::Store)?))?;
                 }
                 self.report(now);
                 return Ok(ended);
             }
-            let chance = self.chance(session, now, false);
-            if let Some(command) = self.machine.next_command(now, &chance) {
+            let allowance = self.allowance(session, now, false);
+            if let Some(command) = self.machine.next_command(now, &allowance) {
                 self.call_store(session, command).await?;
                 continue;
             }
@@ -160,7 +160,7 @@ impl Driver {
             }
             if now.at >= proven_at && self.machine.waits_for_broker() {
                 // The cursor cannot show that the store has recovered.
-                context.got_through();
+                context.made_progress();
             }
             if context.is_failing() {
                 self.pace.poll_within(context.options.poll_busy);
@@ -185,9 +185,9 @@ impl Driver {
                 Some(returned) = self.calls.join_next() => self.returned(returned.ok())?,
                 () = context.stop.cancelled(), if ending.is_none() => {}
                 Ok(_) = async { control.wait_for(|wanted| *wanted > version).await.map(drop) }, if ending.is_none() => {}
-                count = context.bell.after(rings) => {
-                    rings = count;
-                    self.pace.rung();
+                count = context.wake_ups.after(wake_ups_seen) => {
+                    wake_ups_seen = count;
+                    self.pace.notified();
                 }
                 () = self.pace.woken(), if reads => {}
                 () = sleep_until(wake) => {}
@@ -242,12 +242,12 @@ impl Driver {
                 }
                 context.saw(page);
                 if !found {
-                    context.got_through();
+                    context.made_progress();
                 }
             }
             (_, Some(read)) => {
                 self.pace.missed(read);
-                context.got_through();
+                context.made_progress();
             }
             (Event::Settled, _) => {
                 (self.settled_at, self.settle_slot) = (Some(Instant::now()), None)
@@ -256,7 +256,7 @@ impl Driver {
         }
         self.advance(self.now(), Some(event))?;
         if self.machine.cursor() > cursor {
-            context.got_through();
+            context.made_progress();
         }
         Ok(())
     }
@@ -363,7 +363,7 @@ impl Driver {
         self.machine.is_written() || !self.context.is_failing()
     }
 
-    fn chance(&mut self, session: &dyn Session, now: Now, is_last: bool) -> Chance {
+    fn allowance(&mut self, session: &dyn Session, now: Now, is_last: bool) -> Allowance {
         let has_to_settle = self.machine.has_to_settle() || session.owes_a_settlement();
         let interval = self.context.options.settle_interval;
         if !has_to_settle {
@@ -374,7 +374,7 @@ impl Driver {
             self.settle_slot = Some(self.context.commons.settle_slot());
         }
         let has_slot = self.settle_slot.is_some_and(|at| at <= Instant::now());
-        Chance {
+        Allowance {
             share: self.context.budget.page_limit(),
             may_read: self.may_read(),
             may_poll: self.pace.is_due(),

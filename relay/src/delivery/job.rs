@@ -20,7 +20,7 @@ pub(super) struct Ticket {
     pub serial: u64,
     pub stage: Stage,
     /// Most messages of its call, after it was part of a call that ended the connection.
-    pub company: Option<u32>,
+    pub call_size_max: Option<u32>,
     pub partition: Partitions,
 }
 

@@ -29,7 +29,9 @@ impl Context {
             };
         }
         // A store that does not respond has one alert for all destinations.
-        if let Some(text) = lasting(store).filter(|_| self.health.hears(self.clock.boot(), after)) {
+        if let Some(text) =
+            lasting(store).filter(|_| self.health.has_recent_heartbeat(self.clock.boot(), after))
+        {
             of_store.fire(Outage, Some(name), || {
                 format!(
                     "destination {name:?} is stalled: {text}. The store responds to other calls; \

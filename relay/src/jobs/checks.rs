@@ -144,7 +144,7 @@ impl Checker {
             let mut must_confirm = false;
             loop {
                 let began = Instant::now();
-                let pause = if !self.scope.health.speaks() {
+                let pause = if !self.scope.health.is_coordinator() {
                     self.hand_over();
                     limits::BEAT_INTERVAL_MAX
                 } else if must_confirm || quiet.is_over(&self.scope.health) {

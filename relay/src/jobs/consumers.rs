@@ -84,7 +84,7 @@ impl Watcher {
                     self.look(&mut inboxes).await;
                 }
                 // Each heartbeat can change whether this relay is responsible.
-                let next = match self.health.speaks() {
+                let next = match self.health.is_coordinator() {
                     true => limits::SURVEY_INTERVAL,
                     false => limits::BEAT_INTERVAL_MAX,
                 };
@@ -104,14 +104,14 @@ impl Watcher {
     pub(crate) async fn round(&mut self, watching: Vec<Watching>) {
         let mut inboxes: Vec<_> = watching.into_iter().map(Inbox::new).collect();
         let found = read(&mut inboxes).await;
-        self.tell(&found, &inboxes);
+        self.update_alerts(&found, &inboxes);
     }
 
     async fn look(&mut self, inboxes: &mut [Inbox]) {
         let mut found = BTreeMap::new();
-        if self.health.speaks() {
+        if self.health.is_coordinator() {
             found = read(inboxes).await;
-            self.tell(&found, inboxes);
+            self.update_alerts(&found, inboxes);
         } else {
             self.named.clear();
             self.alerts.leave_where(is_watchers);
@@ -131,7 +131,7 @@ impl Watcher {
     }
 
     /// Resolves the alerts that no longer apply, and then fires those that do.
-    fn tell(&mut self, found: &BTreeMap<String, Seen>, inboxes: &[Inbox]) {
+    fn update_alerts(&mut self, found: &BTreeMap<String, Seen>, inboxes: &[Inbox]) {
         let is_troubled = |seen: &Seen| !seen.problems.is_empty();
         (self.named).retain(|name| found.get(name).is_some_and(is_troubled));
         let mut others = 0;
@@ -278,7 +278,7 @@ impl Inbox {
             .filter(|_| self.standings.is_empty())?;
         let since = self.answered.elapsed();
         (since >= self.watching.unapplied_after).then(|| {
-            let since = told(since.as_secs());
+            let since = duration_text(since.as_secs());
             format!(
                 "the progress of an inbox's consumers has been unknown for {since}: failed to \
                  {problem}"
@@ -352,7 +352,7 @@ fn lateness(status: &ConsumerStatus, problem: Option<&str>) -> (&'static str, St
             "unknown",
             format!(
                 "the progress of consumer {name:?} has been unknown for {}: failed to {problem}",
-                told(silent.unwrap_or(0))
+                duration_text(silent.unwrap_or(0))
             ),
         ),
         (None, Some(silent)) => (
@@ -360,7 +360,7 @@ fn lateness(status: &ConsumerStatus, problem: Option<&str>) -> (&'static str, St
             format!(
                 "consumer {name:?} has not reported for {}: it is not running, or cannot reach \
                  its inbox. Messages sent since then are waiting for it",
-                told(silent)
+                duration_text(silent)
             ),
         ),
         (None, None) => (
@@ -369,7 +369,7 @@ fn lateness(status: &ConsumerStatus, problem: Option<&str>) -> (&'static str, St
                 "consumer {name:?} has not applied a message that was sent {} ago; {} messages \
                  are waiting. Hint: check the consumer's log output, and run `outbox dead \
                  letters` to see its dead letters",
-                told(status.behind_seconds.unwrap_or(0)),
+                duration_text(status.behind_seconds.unwrap_or(0)),
                 (status.waiting).map_or_else(|| "some".to_owned(), |waiting| waiting.to_string())
             ),
         ),
@@ -377,7 +377,7 @@ fn lateness(status: &ConsumerStatus, problem: Option<&str>) -> (&'static str, St
 }
 
 /// Formats a duration in words.
-fn told(seconds: u64) -> String {
+fn duration_text(seconds: u64) -> String {
     match seconds {
         0..120 => format!("{seconds} s"),
         _ => format!("{} min", seconds / 60),

@@ -17,7 +17,7 @@ use crate::{limits, logger};
 
 /// Runs one relay's rounds. Every relay runs them: a round is always safe, and finds nothing to do
 /// after another relay's.
-pub(crate) struct Housekeeper {
+pub(crate) struct Maintainer {
     options: MaintenanceOptions,
     max_bytes: Option<u64>,
     scope: Scope,
@@ -33,7 +33,7 @@ const FINISH_PAUSE: Duration = Duration::from_millis(100);
 /// The most such rounds. A lock that stays taken must not keep a run from ending.
 const FINISH_ROUNDS_MAX: usize = 20;
 
-impl Housekeeper {
+impl Maintainer {
     /// Returns `None` if maintenance is turned off.
     pub(crate) fn new(
         options: &RelayOptions,
@@ -138,7 +138,10 @@ impl Housekeeper {
     /// has an alert of its own.
     fn failed(&mut self, error: &StoreError, clock: &dyn Clock) {
         self.failures = self.failures.saturating_add(1);
-        let store_is_up = self.scope.health.hears(clock.boot(), self.options.interval);
+        let store_is_up = self
+            .scope
+            .health
+            .has_recent_heartbeat(clock.boot(), self.options.interval);
         if error.class() != Class::Outage || (self.failures > 1 && store_is_up) {
             let text = format!(
                 "maintenance is failing: failed to {}. Delivery continues, but the store \

@@ -115,7 +115,8 @@ impl AlertKeeper {
     /// Sets the backlog's gauges, and fires and resolves alerts.
     pub(crate) async fn round(&mut self, relay: &StoreRelay) {
         let began = Instant::now();
-        let Some(tallies) = survey::look(&*relay.store, &self.scope, &mut self.gauged).await else {
+        let Some(tallies) = survey::measure(&*relay.store, &self.scope, &mut self.gauged).await
+        else {
             return;
         };
         self.takeover.read(relay, &self.scope.alerts).await;

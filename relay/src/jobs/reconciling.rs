@@ -20,7 +20,7 @@ use crate::options::Reconciling;
 pub(crate) use overdue::Overdue;
 
 /// How often the clock is read. It may be changed, or the machine may have been suspended.
-const LOOK: Duration = Duration::from_secs(20);
+const CLOCK_INTERVAL: Duration = Duration::from_secs(20);
 
 /// The causes of its alerts. A run that fails does not hide what an earlier one found.
 const FOUND: &str = "reconciliation";
@@ -53,7 +53,7 @@ impl Auditor {
                 while let Ok(left) = (due - self.clock.now()).to_std()
                     && !left.is_zero()
                 {
-                    tokio::time::sleep(left.min(LOOK)).await;
+                    tokio::time::sleep(left.min(CLOCK_INTERVAL)).await;
                     self.show();
                 }
                 // Each relay compares and reports only the destinations that it leads.

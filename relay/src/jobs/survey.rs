@@ -14,7 +14,7 @@ use crate::{limits, logger};
 /// relay's destinations are 0 here.
 ///
 /// Returns the tallies of all destinations, or `None` if the store could not be read.
-pub(crate) async fn look(
+pub(crate) async fn measure(
     store: &dyn Store,
     scope: &Scope,
     shown: &mut BTreeSet<String>,

@@ -78,10 +78,10 @@ impl Timers {
     }
 
     async fn fire_free(&self, health: &Health) {
-        let (rings, mut failures) = (self.bell.heard(), 0_u32);
+        let (rings, mut failures) = (self.bell.signal(), 0_u32);
         let mut quiet = Quiet::new(self.options.poll_idle);
         loop {
-            let (began, heard) = (Instant::now(), rings.count());
+            let (began, signal) = (Instant::now(), rings.count());
             let round = match self.round(failures).await {
                 Ok(round) => round,
                 Err(error) => {
@@ -106,7 +106,7 @@ impl Timers {
             tokio::select! {
                 biased;
                 () = sleep_until(due.unwrap_or(began)), if due.is_some() => {}
-                _ = rings.after(heard) => {}
+                _ = rings.after(signal) => {}
                 () = next_poll(&mut quiet, health) => {}
             }
             sleep_until(began + SPACING).await;

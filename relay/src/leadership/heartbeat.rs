@@ -16,7 +16,7 @@ use crate::runtime::clock::StoreClock;
 use crate::runtime::timeout::bounded_by;
 
 /// The result of a heartbeat, and the time of the boot clock at which it was sent.
-pub(crate) struct Beaten {
+pub(crate) struct Heartbeat {
     pub sent: Duration,
     pub board: Result<Board, StoreError>,
 }
@@ -29,7 +29,7 @@ pub(crate) async fn beat(
     clock: Arc<StoreClock>,
     health: Health,
     alerts: Alerts,
-    out: mpsc::Sender<Beaten>,
+    out: mpsc::Sender<Heartbeat>,
 ) -> Infallible {
     let mut reporter = Reporter::new(store.clone(), options.clone(), health, alerts);
     loop {
@@ -47,9 +47,9 @@ pub(crate) async fn beat(
             clock.set(board.now);
         }
         // The receiver outlives this future.
-        let _ = out.send(Beaten { sent, board }).await;
+        let _ = out.send(Heartbeat { sent, board }).await;
         if came_through {
-            reporter.beaten(own).await;
+            reporter.on_heartbeat(own).await;
         }
         tokio::time::sleep_until(next).await;
     }

@@ -18,7 +18,7 @@ use crate::{limits, logger};
 pub(crate) const REPLACED_LOG: &str = "replaced_log";
 
 /// The kinds of alert that a destination's leader fires.
-pub(crate) const TOLD_BY_LEADS: [AlertKind; 5] = [
+pub(crate) const LEADER_ALERTS: [AlertKind; 5] = [
     AlertKind::Outage,
     AlertKind::Lag,
     AlertKind::StuckGap,
@@ -36,7 +36,7 @@ pub(crate) enum LeadEnd {
     /// It made no progress, and lets another relay try.
     Stalled,
     /// It cannot continue without an operator.
-    NeedsPerson,
+    NeedsOperator,
 }
 
 /// The claims that one heartbeat has started. Each holds a clone until it has ended.
@@ -110,7 +110,7 @@ impl Leader {
         if end == LeadEnd::Stalled {
             self.context.gives_up();
         }
-        self.give_back(&lease, end).await;
+        self.release_lease(&lease, end).await;
         if is_one_of_many {
             // Its backlog and its outage remain, and no other relay reports them.
             self.context.meters.leading.set(0.0);
@@ -118,7 +118,7 @@ impl Leader {
         } else {
             self.context.meters.stand_by();
         }
-        if !matches!(end, LeadEnd::NeedsPerson | LeadEnd::Stalled) {
+        if !matches!(end, LeadEnd::NeedsOperator | LeadEnd::Stalled) {
             self.context.health.clear(&self.context.name);
         }
         routine!(
@@ -168,7 +168,7 @@ impl Leader {
             Ok(()) => Ok(()),
             Err(error @ StoreError::Refused { .. }) if self.is_strict => {
                 self.stopped(&error);
-                Err(LeadEnd::NeedsPerson)
+                Err(LeadEnd::NeedsOperator)
             }
             // The consumers may have applied all that the other directory holds.
             Err(StoreError::Refused { problem, cure }) => {
@@ -288,7 +288,7 @@ impl Leader {
             return None;
         }
         self.stopped(error);
-        Some(LeadEnd::NeedsPerson)
+        Some(LeadEnd::NeedsOperator)
     }
 
     /// Reports that the destination needs an operator. `error` completes "failed to".
@@ -315,7 +315,7 @@ impl Leader {
     }
 
     /// Releases the lease, so that another relay can claim it at once. A lost lease is not changed.
-    async fn give_back(&self, lease: &Lease, end: LeadEnd) {
+    async fn release_lease(&self, lease: &Lease, end: LeadEnd) {
         let options = &self.context.options;
         // A lost lease often means a silent store. Waiting for it would delay the next claim.
         let limit = match end {

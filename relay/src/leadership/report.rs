@@ -20,12 +20,12 @@ pub(crate) struct Reporter {
     options: Arc<RelayOptions>,
     health: Health,
     alerts: Alerts,
-    told: Option<(RelayReport, Vec<FiringAlert>)>,
+    written: Option<(RelayReport, Vec<FiringAlert>)>,
     /// This relay's last heartbeat. A lower one means that the store has lost its row.
     beat: Option<i64>,
     /// How many messages each destination had sent at the last sample.
     sent: BTreeMap<String, u64>,
-    looked: Instant,
+    sampled_at: Instant,
 }
 
 impl Reporter {
@@ -40,42 +40,42 @@ impl Reporter {
             options,
             health,
             alerts,
-            told: None,
+            written: None,
             beat: None,
             sent: BTreeMap::new(),
-            looked: Instant::now(),
+            sampled_at: Instant::now(),
         }
     }
 
     /// Runs after each heartbeat. A failed report is retried after the next one, and must not delay
     /// heartbeats.
-    pub(crate) async fn beaten(&mut self, beat: Option<i64>) {
+    pub(crate) async fn on_heartbeat(&mut self, beat: Option<i64>) {
         if beat <= std::mem::replace(&mut self.beat, beat) {
-            self.told = None;
+            self.written = None;
         }
-        let report = (self.look(), self.alerts.firing());
-        if self.told.as_ref() == Some(&report) {
+        let report = (self.sample(), self.alerts.firing());
+        if self.written.as_ref() == Some(&report) {
             return;
         }
-        let told = (self.store).report_with_alerts(&self.options.instance, &report.0, &report.1);
-        let told = bounded_by(self.options.beat_interval(), "report", told).await;
-        if let Err(error) = &told {
+        let written = (self.store).report_with_alerts(&self.options.instance, &report.0, &report.1);
+        let written = bounded_by(self.options.beat_interval(), "report", written).await;
+        if let Err(error) = &written {
             tracing::debug!(
                 target: logger::REPORT,
                 %error,
                 "failed to write the relay's status report"
             );
         }
-        self.told = told.is_ok().then_some(report);
+        self.written = written.is_ok().then_some(report);
     }
 
-    fn look(&mut self) -> RelayReport {
+    fn sample(&mut self) -> RelayReport {
         let seconds = self
-            .looked
+            .sampled_at
             .elapsed()
             .max(Duration::from_millis(1))
             .as_secs_f64();
-        self.looked = Instant::now();
+        self.sampled_at = Instant::now();
         let led = self.health.led();
         let destinations = led.iter().map(|(name, (state, sent))| {
             // A lead that is new has counted from 0.

@@ -16,7 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::brokers::set::Brokers;
 use crate::delivery::context::commons::Commons;
 use crate::leadership::board::Observer;
-use crate::leadership::heartbeat::{Beaten, beat};
+use crate::leadership::heartbeat::{Heartbeat, beat};
 use crate::leadership::lead::LeadEnd;
 use crate::leadership::scope::{Scope, routine};
 use crate::leadership::store_relay::StoreRelay;
@@ -62,7 +62,7 @@ pub(crate) struct Supervisor<'a> {
     undeclared: Undeclared,
     /// Releases orphaned leases.
     releasing: Option<AbortOnDropHandle<()>>,
-    beaten_at: Instant,
+    heartbeat_at: Instant,
     stop: CancellationToken,
     abandon: CancellationToken,
 }
@@ -86,7 +86,7 @@ impl<'a> Supervisor<'a> {
             takeover_until: Instant::now(),
             undeclared: Undeclared::default(),
             releasing: None,
-            beaten_at: Instant::now(),
+            heartbeat_at: Instant::now(),
             stop: shutdown.child_token(),
             abandon: CancellationToken::new(),
         }
@@ -128,7 +128,7 @@ impl<'a> Supervisor<'a> {
         &mut self,
         shutdown: &CancellationToken,
         mut is_over: Option<IsOver<'_>>,
-        beats: &mut mpsc::Receiver<Beaten>,
+        beats: &mut mpsc::Receiver<Heartbeat>,
     ) -> (Phase, Option<StoreError>) {
         let mut brokers = self.relay.brokers.changes();
         self.use_brokers(brokers.borrow_and_update().clone());
@@ -153,9 +153,9 @@ impl<'a> Supervisor<'a> {
                     let brokers = brokers.borrow_and_update().clone();
                     self.use_brokers(brokers);
                 }
-                Some(beaten) = beats.recv() => match beaten.board {
+                Some(heartbeat) = beats.recv() => match heartbeat.board {
                     Err(failed) if is_over.is_some() && self.is_lost(&failed) => error = Some(failed),
-                    _ => self.beaten(beaten),
+                    _ => self.on_heartbeat(heartbeat),
                 },
                 Some(ended) = self.leads.join_next_with_id() => self.ended(ended),
                 () = tokio::time::sleep(ASK_INTERVAL), if is_over.is_some() => {}
@@ -169,7 +169,7 @@ impl<'a> Supervisor<'a> {
     fn is_lost(&self, error: &StoreError) -> bool {
         self.wanted.is_none()
             || error.class() == Class::Permanent
-            || self.beaten_at.elapsed() >= self.relay.options.lease_ttl
+            || self.heartbeat_at.elapsed() >= self.relay.options.lease_ttl
     }
 
     fn situation(&self) -> Situation {
@@ -228,7 +228,7 @@ impl<'a> Supervisor<'a> {
     }
 
     /// Waits for the leads, which have seen the token too, and keeps their leases alive meanwhile.
-    async fn shut_down(&mut self, beats: &mut mpsc::Receiver<Beaten>) {
+    async fn shut_down(&mut self, beats: &mut mpsc::Receiver<Heartbeat>) {
         let grace = self.relay.options.shutdown_grace;
         let end = Instant::now() + grace;
         let reserve = end - grace / limits::SETTLE_RESERVE_DIVISOR;
@@ -243,7 +243,7 @@ impl<'a> Supervisor<'a> {
             // Cancel-safe for the same reasons as above; the others are timers.
             tokio::select! {
                 biased;
-                Some(beaten) = beats.recv() => self.beaten(beaten),
+                Some(heartbeat) = beats.recv() => self.on_heartbeat(heartbeat),
                 Some(ended) = self.leads.join_next_with_id() => self.ended(ended),
                 () = tokio::time::sleep_until(reserve), if !abandoned => self.abandon.cancel(),
                 () = tokio::time::sleep_until(end) => {
@@ -258,16 +258,16 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    fn beaten(&mut self, beaten: Beaten) {
-        match beaten.board {
+    fn on_heartbeat(&mut self, heartbeat: Heartbeat) {
+        match heartbeat.board {
             Ok(board) => {
                 metrics::counter!(telemetry::BEATS).increment(1);
-                self.beaten_at = Instant::now();
+                self.heartbeat_at = Instant::now();
                 self.scope.health.beat(self.relay.options.clock.boot());
                 self.scope.alerts.resolve(AlertKind::Outage, None, || {
                     "the store is available again".into()
                 });
-                self.saw(beaten.sent, &board);
+                self.saw(heartbeat.sent, &board);
             }
             Err(error) => self.missed(&error),
         }
@@ -277,7 +277,7 @@ impl<'a> Supervisor<'a> {
         metrics::counter!(telemetry::BEAT_FAILURES).increment(1);
         tracing::warn!(target: logger::SUPERVISOR, %error, "failed to write a heartbeat");
         // For one of many stores, the visits decide whether the store or its server has failed.
-        let lasts = self.beaten_at.elapsed() >= self.relay.options.alerts.outage_after;
+        let lasts = self.heartbeat_at.elapsed() >= self.relay.options.alerts.outage_after;
         if lasts && !self.scope.is_one_of_many {
             self.scope.alert_store_outage(error);
         }
@@ -293,7 +293,7 @@ impl<'a> Supervisor<'a> {
             metrics::gauge!(telemetry::RELAYS).set(live.len() as f64);
             self.scope
                 .health
-                .speak(live.first() == Some(&options.instance));
+                .set_coordinator(live.first() == Some(&options.instance));
             self.scope.health.set_peers(live.len() > 1);
         }
         let leases = board.leases.iter().filter(|lease| !lease.paused);
@@ -305,7 +305,7 @@ impl<'a> Supervisor<'a> {
         let times = (now, options.lease_ttl);
         (self.undeclared).see((&self.brokers, board), times, &self.scope.alerts);
         self.renew(sent, board);
-        self.fall_silent(board, now);
+        self.end_former_alerts(board, now);
         if !self.stop.is_cancelled() {
             self.rebalance(sent, board, now);
         }

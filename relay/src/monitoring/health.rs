@@ -27,7 +27,7 @@ struct State {
     /// Messages that each lead has sent.
     sent: BTreeMap<String, Arc<AtomicU64>>,
     /// This relay is the first of the live relays by name.
-    speaks: bool,
+    is_coordinator: bool,
     /// Another relay is alive.
     has_peers: bool,
     consumers: Vec<ConsumerStatus>,
@@ -38,18 +38,18 @@ pub(crate) struct Watched {
     pub health: Health,
     pub clock: Arc<dyn Clock>,
     /// The checks fail when the store or the loop has been silent for this long.
-    pub patience: Duration,
+    pub silence_max: Duration,
     pub bell: Bell,
 }
 
 impl Monitored for Watched {
     fn is_live(&self) -> bool {
-        self.health.live(self.clock.boot(), self.patience)
+        self.health.live(self.clock.boot(), self.silence_max)
     }
 
     /// Ready if the store responds, and every destination led here can deliver.
     fn readiness(&self) -> (bool, serde_json::Value) {
-        let answer = self.health.readiness(self.clock.boot(), self.patience);
+        let answer = self.health.readiness(self.clock.boot(), self.silence_max);
         (answer.ready, serde_json::json!(answer))
     }
 
@@ -119,13 +119,13 @@ impl Health {
         state.sent.values().map(|n| n.load(Ordering::Relaxed)).sum()
     }
 
-    pub(crate) fn speak(&self, speaks: bool) {
-        self.lock().speaks = speaks;
+    pub(crate) fn set_coordinator(&self, is_coordinator: bool) {
+        self.lock().is_coordinator = is_coordinator;
     }
 
     /// Returns whether this relay runs the jobs that only one relay needs to run.
-    pub(crate) fn speaks(&self) -> bool {
-        self.lock().speaks
+    pub(crate) fn is_coordinator(&self) -> bool {
+        self.lock().is_coordinator
     }
 
     pub(crate) fn set_peers(&self, has_peers: bool) {
@@ -155,7 +155,7 @@ impl Health {
     }
 
     /// Returns whether a heartbeat has succeeded within `time`.
-    pub(crate) fn hears(&self, now: Duration, time: Duration) -> bool {
+    pub(crate) fn has_recent_heartbeat(&self, now: Duration, time: Duration) -> bool {
         within(self.lock().beat, now, time)
     }
 

@@ -44,13 +44,13 @@ impl Watchdog {
 
     fn start_with(
         runtime: &Handle,
-        tell: impl Fn(Stalls) + Send + 'static,
+        on_check: impl Fn(Stalls) + Send + 'static,
     ) -> std::io::Result<Self> {
         let (stop, stopped) = channel();
         let metrics = runtime.metrics();
         let thread = std::thread::Builder::new()
             .name("watchdog".to_owned())
-            .spawn(move || watch(&metrics, &stopped, &tell))?;
+            .spawn(move || watch(&metrics, &stopped, &on_check))?;
         Ok(Self {
             stop: Some(stop),
             thread: Some(thread),
@@ -68,15 +68,15 @@ impl Drop for Watchdog {
     }
 }
 
-fn watch(metrics: &RuntimeMetrics, stopped: &Receiver<()>, tell: &dyn Fn(Stalls)) {
+fn watch(metrics: &RuntimeMetrics, stopped: &Receiver<()>, on_check: &dyn Fn(Stalls)) {
     let mut workers = vec![Worker::default(); metrics.num_workers()];
     while stopped.recv_timeout(STALL_LOOK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
         let now = Instant::now();
         let mut stalls = Stalls::default();
         for (index, worker) in workers.iter_mut().enumerate() {
-            stalls.note(worker.look(Counts::of(metrics, index), now));
+            stalls.note(worker.check(Counts::of(metrics, index), now));
         }
-        tell(stalls);
+        on_check(stalls);
     }
 }
 
@@ -91,7 +91,7 @@ struct Stalls {
 
 impl Stalls {
     fn note(&mut self, found: Found) {
-        self.workers += usize::from(found != Found::Turning);
+        self.workers += usize::from(found != Found::Running);
         self.begun += u64::from(found == Found::Stalls);
     }
 }
@@ -100,7 +100,7 @@ impl Stalls {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Found {
     /// It sleeps, or goes from task to task.
-    Turning,
+    Running,
     /// It has just reached the limit without yielding, which must be reported.
     Stalls,
     /// Its stall has been reported.
@@ -131,12 +131,12 @@ struct Worker {
     /// Since when its counters have been unchanged while it is awake.
     since: Option<Instant>,
     /// The checks since then. A process that was suspended as a whole has not stalled.
-    looks: u32,
-    told: bool,
+    checks: u32,
+    reported: bool,
 }
 
 impl Worker {
-    fn look(&mut self, counts: Counts, now: Instant) -> Found {
+    fn check(&mut self, counts: Counts, now: Instant) -> Found {
         let asleep = counts.sleeps % 2 == 1;
         if asleep || counts != self.seen {
             *self = Self {
@@ -144,15 +144,15 @@ impl Worker {
                 since: (!asleep).then_some(now),
                 ..Self::default()
             };
-            return Found::Turning;
+            return Found::Running;
         }
         let since = *self.since.get_or_insert(now);
-        self.looks += 1;
-        let looks_min = (STALL.as_millis() / STALL_LOOK_INTERVAL.as_millis()) as u32;
-        if now.duration_since(since) < STALL || self.looks < looks_min {
-            return Found::Turning;
+        self.checks += 1;
+        let checks_min = (STALL.as_millis() / STALL_LOOK_INTERVAL.as_millis()) as u32;
+        if now.duration_since(since) < STALL || self.checks < checks_min {
+            return Found::Running;
         }
-        match std::mem::replace(&mut self.told, true) {
+        match std::mem::replace(&mut self.reported, true) {
             false => Found::Stalls,
             true => Found::StillStalls,
         }
@@ -167,34 +167,34 @@ mod tests {
     use super::*;
 
     /// Checks these counts one interval apart, and returns how often each state was found.
-    fn look(counts: impl Iterator<Item = (u64, u64)>) -> Vec<Found> {
+    fn check(counts: impl Iterator<Item = (u64, u64)>) -> Vec<Found> {
         let (mut worker, start) = (Worker::default(), Instant::now());
         let counts = (1..).zip(counts).map(|(n, (busy, sleeps))| {
             let busy = Duration::from_millis(busy);
-            worker.look(Counts { busy, sleeps }, start + STALL_LOOK_INTERVAL * n)
+            worker.check(Counts { busy, sleeps }, start + STALL_LOOK_INTERVAL * n)
         });
         counts.collect()
     }
 
     #[test]
     fn a_worker_that_sleeps_or_goes_from_task_to_task_does_not_stall() {
-        let asleep = look((0..50).map(|_| (7, 3)));
-        let busy = look((0..50).map(|n| (n, 4)));
-        let waking = look((0..50).map(|n| (7, 2 * n)));
+        let asleep = check((0..50).map(|_| (7, 3)));
+        let busy = check((0..50).map(|n| (n, 4)));
+        let waking = check((0..50).map(|n| (7, 2 * n)));
         for found in [asleep, busy, waking].concat() {
-            assert_eq!(found, Found::Turning);
+            assert_eq!(found, Found::Running);
         }
     }
 
     #[test]
     fn a_worker_that_is_awake_and_adds_nothing_up_stalls_and_is_told_of_once() {
-        let found = look((0..20).map(|_| (7, 4)));
-        let told = found.iter().filter(|f| **f == Found::Stalls);
-        assert_eq!(told.count(), 1);
+        let found = check((0..20).map(|_| (7, 4)));
+        let reported = found.iter().filter(|f| **f == Found::Stalls);
+        assert_eq!(reported.count(), 1);
         assert_eq!(found.last(), Some(&Found::StillStalls));
-        let looks = found.iter().take_while(|f| **f == Found::Turning).count();
+        let checks = found.iter().take_while(|f| **f == Found::Running).count();
         assert_eq!(
-            looks,
+            checks,
             (STALL.as_millis() / STALL_LOOK_INTERVAL.as_millis()) as usize
         );
     }

@@ -27,7 +27,7 @@ pub struct PreparedClient {
     topics: Vec<TopicPattern>,
     http: Client,
     /// Bounds its requests that are in progress or waiting.
-    places: Arc<Semaphore>,
+    slots: Arc<Semaphore>,
     /// Bounds its requests that are in progress.
     turns: Arc<Semaphore>,
 }
@@ -40,7 +40,7 @@ struct Secrets {
 
 /// The permits of one request that is in progress.
 pub(crate) struct Turn {
-    _place: OwnedSemaphorePermit,
+    _slot: OwnedSemaphorePermit,
     _turn: OwnedSemaphorePermit,
 }
 
@@ -98,7 +98,7 @@ impl PreparedClient {
             secrets: Arc::new(Mutex::new(Secrets { token, check_url })),
             topics,
             http,
-            places: Arc::new(Semaphore::new(PREPARED_REQUESTS_MAX)),
+            slots: Arc::new(Semaphore::new(PREPARED_REQUESTS_MAX)),
             turns: Arc::new(Semaphore::new(PREPARED_REQUESTS_AT_ONCE)),
         })
     }
@@ -129,7 +129,7 @@ impl PreparedClient {
     /// Returns `None` if it already has [`PREPARED_REQUESTS_MAX`].
     pub(crate) async fn turn(&self) -> Option<Turn> {
         Some(Turn {
-            _place: self.places.clone().try_acquire_owned().ok()?,
+            _slot: self.slots.clone().try_acquire_owned().ok()?,
             _turn: self.store_turn().await,
         })
     }
@@ -141,7 +141,7 @@ impl PreparedClient {
     }
 
     /// Returns whether `token` is its own. Compares in constant time.
-    pub(crate) fn shows(&self, token: &[u8]) -> bool {
+    pub(crate) fn has_token(&self, token: &[u8]) -> bool {
         let secrets = self.secrets();
         let own = secrets.token.as_bytes();
         let differ = own.iter().zip(token).fold(0, |diff, (a, b)| diff | (a ^ b));
@@ -173,8 +173,8 @@ fn check(template: &str) -> Result<(), InvalidPreparedClient> {
     if !matches!(one.scheme(), "http" | "https") {
         return Err(InvalidPreparedClient::Url);
     }
-    let told = |url: &Url| (url.path().to_owned(), url.query().map(str::to_owned));
-    match one.authority() == other.authority() && told(&one) != told(&other) {
+    let path_and_query = |url: &Url| (url.path().to_owned(), url.query().map(str::to_owned));
+    match one.authority() == other.authority() && path_and_query(&one) != path_and_query(&other) {
         true => Ok(()),
         false => Err(InvalidPreparedClient::NoId),
     }
@@ -193,14 +193,14 @@ mod tests {
     #[test]
     fn a_token_is_told_from_others_and_never_shown() {
         let client = client(TOKEN, "http://shop/{id}?key=hush").expect("valid");
-        assert!(client.shows(TOKEN.as_bytes()));
+        assert!(client.has_token(TOKEN.as_bytes()));
         for other in [
             "",
             "a-token",
             "a-token-of-thirty-two-characterS",
             &TOKEN.repeat(2),
         ] {
-            assert!(!client.shows(other.as_bytes()), "{other}");
+            assert!(!client.has_token(other.as_bytes()), "{other}");
         }
         let shown = format!("{client:?}");
         assert!(

@@ -94,22 +94,22 @@ impl Server {
 struct Caller(PreparedClient, Turn);
 
 impl FromRequestParts<Arc<Api>> for Caller {
-    type Rejection = Refusal;
+    type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> Result<Self, Refusal> {
+    async fn from_request_parts(parts: &mut Parts, api: &Arc<Api>) -> Result<Self, ApiError> {
         let shown = parts.headers.get(header::AUTHORIZATION);
         let shown = shown.map_or(&b""[..], |value| value.as_bytes());
         let token = shown.strip_prefix(b"Bearer ").unwrap_or_default();
         // Every token is compared, so the timing does not reveal which one nearly matches.
         let all = api.options.clients.iter();
-        let known = all.fold(None, |known, client| match client.shows(token) {
+        let known = all.fold(None, |known, client| match client.has_token(token) {
             true => Some(client),
             false => known,
         });
         let client = known.cloned().ok_or_else(|| {
             let text = "missing or unknown token. Hint: send `Authorization: Bearer TOKEN` with \
                  the token of a [[prepared.client]] in the relay's configuration";
-            Refusal::new(StatusCode::UNAUTHORIZED, text)
+            ApiError::new(StatusCode::UNAUTHORIZED, text)
         })?;
         let turn = client.turn().await.ok_or_else(|| {
             let text = format!(
@@ -117,7 +117,7 @@ impl FromRequestParts<Arc<Api>> for Caller {
                  retry when some have completed",
                 client.name()
             );
-            Refusal::new(StatusCode::TOO_MANY_REQUESTS, text)
+            ApiError::new(StatusCode::TOO_MANY_REQUESTS, text)
         })?;
         Ok(Self(client, turn))
     }
@@ -127,16 +127,16 @@ impl FromRequestParts<Arc<Api>> for Caller {
 struct Body(Bytes);
 
 impl FromRequest<Arc<Api>> for Body {
-    type Rejection = Refusal;
+    type Rejection = ApiError;
 
-    async fn from_request(request: Request, api: &Arc<Api>) -> Result<Self, Refusal> {
+    async fn from_request(request: Request, api: &Arc<Api>) -> Result<Self, ApiError> {
         let body = timeout(PREPARED_BODY_TIMEOUT, Bytes::from_request(request, api)).await;
         let body = body.map_err(|_| {
             let text = format!(
                 "the request body did not arrive within {PREPARED_BODY_TIMEOUT:?}. Hint: \
                      send it without pauses"
             );
-            Refusal::new(StatusCode::REQUEST_TIMEOUT, text)
+            ApiError::new(StatusCode::REQUEST_TIMEOUT, text)
         })?;
         body.map(Self).map_err(unread)
     }
@@ -144,50 +144,50 @@ impl FromRequest<Arc<Api>> for Body {
 
 /// The response with a message's state.
 #[derive(Serialize)]
-struct Told {
+struct StateResponse {
     id: Uuid,
     /// `prepared`, or its verdict.
     state: &'static str,
 }
 
-fn told(id: Uuid, verdict: Option<Verdict>) -> Json<Told> {
+fn state_response(id: Uuid, verdict: Option<Verdict>) -> Json<StateResponse> {
     let state = verdict.map_or("prepared", Verdict::as_str);
-    Json(Told { id, state })
+    Json(StateResponse { id, state })
 }
 
 async fn prepare(
     Caller(client, turn): Caller,
     State(api): State<Arc<Api>>,
     Body(body): Body,
-) -> Result<(StatusCode, Json<Told>), Refusal> {
-    to_the_end(turn, async move { api.prepare(&client, &body).await }).await
+) -> Result<(StatusCode, Json<StateResponse>), ApiError> {
+    run_detached(turn, async move { api.prepare(&client, &body).await }).await
 }
 
 async fn commit(
     Caller(client, turn): Caller,
     State(api): State<Arc<Api>>,
     Path(id): Path<String>,
-) -> Result<Json<Told>, Refusal> {
+) -> Result<Json<StateResponse>, ApiError> {
     let work = async move { api.decide(&client, &id, Verdict::Committed).await };
-    to_the_end(turn, work).await
+    run_detached(turn, work).await
 }
 
 async fn roll_back(
     Caller(client, turn): Caller,
     State(api): State<Arc<Api>>,
     Path(id): Path<String>,
-) -> Result<Json<Told>, Refusal> {
+) -> Result<Json<StateResponse>, ApiError> {
     let work = async move { api.decide(&client, &id, Verdict::RolledBack).await };
-    to_the_end(turn, work).await
+    run_detached(turn, work).await
 }
 
 /// Finishes a request even if its client disconnects. The store would continue it anyway, and
 /// occupy a connection. If its permits were freed early, a client that keeps retrying could take
 /// every connection.
-async fn to_the_end<T: Send + 'static>(
+async fn run_detached<T: Send + 'static>(
     turn: Turn,
-    work: impl Future<Output = Result<T, Refusal>> + Send + 'static,
-) -> Result<T, Refusal> {
+    work: impl Future<Output = Result<T, ApiError>> + Send + 'static,
+) -> Result<T, ApiError> {
     let worked = tokio::spawn(async move {
         let _turn = turn;
         work.await
@@ -205,8 +205,8 @@ async fn openapi(_: Caller) -> impl IntoResponse {
 
 impl Api {
     /// Parses the message that a client wants to prepare, and checks its permission.
-    fn read(&self, client: &PreparedClient, body: &[u8]) -> Result<Prepare, Refusal> {
-        let bad = |text: String| Refusal::new(StatusCode::BAD_REQUEST, text);
+    fn read(&self, client: &PreparedClient, body: &[u8]) -> Result<Prepare, ApiError> {
+        let bad = |text: String| ApiError::new(StatusCode::BAD_REQUEST, text);
         let request: PrepareRequest =
             serde_json::from_slice(body).map_err(|e| bad(format!("invalid request body: {e}")))?;
         let check_after = request.check_after().map_err(bad)?;
@@ -214,7 +214,7 @@ impl Api {
         message.validate().map_err(|error| match error {
             InvalidMessage::TooLong {
                 field: "payload", ..
-            } => Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, error.to_string()),
+            } => ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, error.to_string()),
             error => bad(error.to_string()),
         })?;
         may_prepare(client, &message)?;
@@ -229,7 +229,7 @@ impl Api {
         &self,
         client: &PreparedClient,
         body: &[u8],
-    ) -> Result<(StatusCode, Json<Told>), Refusal> {
+    ) -> Result<(StatusCode, Json<StateResponse>), ApiError> {
         let prepare = self.read(client, body)?;
         let id = prepare.message.id;
         let stored = self.options.store.prepare(client.name(), &prepare);
@@ -237,17 +237,17 @@ impl Api {
             Preparation::New => {
                 let name = client.name().to_owned();
                 metrics::counter!(telemetry::PREPARED, "client" => name).increment(1);
-                Ok((StatusCode::CREATED, told(id, None)))
+                Ok((StatusCode::CREATED, state_response(id, None)))
             }
-            Preparation::Known(verdict) => Ok((StatusCode::OK, told(id, verdict))),
-            Preparation::Taken => Err(Refusal::new(
+            Preparation::Known(verdict) => Ok((StatusCode::OK, state_response(id, verdict))),
+            Preparation::Taken => Err(ApiError::new(
                 StatusCode::CONFLICT,
                 format!(
                     "a different message already has the id {id}. Hint: use a unique id for each \
                      message, or omit the id"
                 ),
             )),
-            Preparation::Full => Err(Refusal::new(
+            Preparation::Full => Err(ApiError::new(
                 StatusCode::TOO_MANY_REQUESTS,
                 format!(
                     "client {:?} has reached the limit of {} undecided messages. Hint: commit or \
@@ -265,14 +265,14 @@ impl Api {
         client: &PreparedClient,
         id: &str,
         wanted: Verdict,
-    ) -> Result<Json<Told>, Refusal> {
+    ) -> Result<Json<StateResponse>, ApiError> {
         let unknown = || {
             let text = format!(
                 "client {:?} has no prepared message {id:?}. Hint: check the id. Committed and \
                  rolled-back messages are deleted after three days",
                 client.name()
             );
-            Refusal::new(StatusCode::NOT_FOUND, text)
+            ApiError::new(StatusCode::NOT_FOUND, text)
         };
         let id: Uuid = id.parse().map_err(|_| unknown())?;
         let decided = self.options.store.decide(client.name(), id, wanted);
@@ -284,16 +284,16 @@ impl Api {
                 "message {id} is already {is} and cannot be {not}: an earlier request or the \
                  client's check URL decided it"
             );
-            return Err(Refusal::new(StatusCode::CONFLICT, text));
+            return Err(ApiError::new(StatusCode::CONFLICT, text));
         }
         if verdict == Verdict::Committed {
             self.bell.ring();
         }
-        Ok(told(id, Some(verdict)))
+        Ok(state_response(id, Some(verdict)))
     }
 }
 
-fn may_prepare(client: &PreparedClient, message: &Message) -> Result<(), Refusal> {
+fn may_prepare(client: &PreparedClient, message: &Message) -> Result<(), ApiError> {
     let topics = client.topics();
     if topics.iter().any(|pattern| pattern.matches(&message.topic)) {
         return Ok(());
@@ -305,31 +305,31 @@ fn may_prepare(client: &PreparedClient, message: &Message) -> Result<(), Refusal
         message.topic,
         allowed.join(", ")
     );
-    Err(Refusal::new(StatusCode::FORBIDDEN, text))
+    Err(ApiError::new(StatusCode::FORBIDDEN, text))
 }
 
-fn unread(rejection: BytesRejection) -> Refusal {
+fn unread(rejection: BytesRejection) -> ApiError {
     if rejection.status() == StatusCode::PAYLOAD_TOO_LARGE {
         let text = format!(
             "the request body is longer than {PREPARED_BODY_BYTES_MAX} bytes. Hint: store large \
              data elsewhere, and put a reference to it in the message"
         );
-        return Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, text);
+        return ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, text);
     }
     // The client is not at fault, and may retry.
-    Refusal::new(
+    ApiError::new(
         StatusCode::REQUEST_TIMEOUT,
         "the request body is incomplete. Hint: send the request again",
     )
 }
 
 /// Why a request was rejected.
-struct Refusal {
+struct ApiError {
     status: StatusCode,
     text: String,
 }
 
-impl Refusal {
+impl ApiError {
     fn new(status: StatusCode, text: impl Into<String>) -> Self {
         let text = text.into();
         Self { status, text }
@@ -337,7 +337,7 @@ impl Refusal {
 }
 
 /// The store's error is only logged, because a client can do nothing but retry.
-impl From<StoreError> for Refusal {
+impl From<StoreError> for ApiError {
     fn from(error: StoreError) -> Self {
         tracing::warn!(%error, "a prepared-message request failed");
         let text = "the relay's store cannot handle the request now; the relay's log output shows \
@@ -346,7 +346,7 @@ impl From<StoreError> for Refusal {
     }
 }
 
-impl IntoResponse for Refusal {
+impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let body = Json(json!({ "error": self.text }));
         match self.status {

@@ -30,8 +30,8 @@ pub(super) async fn watch(
                 shown = shown.into_keys().map(|name| nothing(&name)).collect();
                 shown.extend(found.into_iter().map(|u| (u.client.clone(), u)));
                 shown.values().for_each(show);
-                match health.speaks() {
-                    true => tell(&options, &alerts, &shown),
+                match health.is_coordinator() {
+                    true => update_alerts(&options, &alerts, &shown),
                     false => alerts.leave_where(|id| id.kind == AlertKind::Undecided),
                 }
             }
@@ -58,7 +58,7 @@ fn show(undecided: &Undecided) {
     gauge(telemetry::UNDECIDED_AGE, undecided.oldest_seconds);
 }
 
-fn tell(options: &PreparedOptions, alerts: &Alerts, all: &BTreeMap<String, Undecided>) {
+fn update_alerts(options: &PreparedOptions, alerts: &Alerts, all: &BTreeMap<String, Undecided>) {
     let problems: BTreeMap<_, _> = (all.iter())
         .filter_map(|(client, undecided)| Some((client, problem(options, undecided)?)))
         .collect();

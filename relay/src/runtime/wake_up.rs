@@ -26,13 +26,13 @@ impl Bell {
         self.for_all.notify_one();
     }
 
-    pub(crate) fn heard(&self) -> Signal {
+    pub(crate) fn signal(&self) -> Signal {
         self.rings.clone()
     }
 
     /// Forwards notifications between this relay and the store until `stop`. A relay with a short
     /// `poll_idle` needs none, and keeps no connection for them.
-    pub(crate) async fn pass_on(
+    pub(crate) async fn forward(
         self,
         store: Arc<dyn Store>,
         poll_idle: Duration,

@@ -1,4 +1,4 @@
-//! Runs a tender for each store, and follows the changes of the set.
+//! Runs a worker for each store, and follows the changes of the set.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -13,11 +13,11 @@ use tracing::Instrument;
 
 use super::members::Anchors;
 use super::monitor::Monitor;
-use super::set::Tended;
+use super::set::StoreHandle;
 use super::shared::Shared;
 use super::source::StoreSource;
 use super::upkeep::Upkeep;
-use super::worker::Tender;
+use super::worker::StoreWorker;
 use crate::jobs::consumers::Watcher;
 use crate::jobs::quiet::Quiet;
 use crate::leadership::scope::Scope;
@@ -27,14 +27,14 @@ use crate::runtime::services::Services;
 /// How often the gauges are summed up for a recorder that is not scraped through this relay.
 const EXPORT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The wait before a tender that has panicked starts again.
+/// The wait before a worker that has panicked starts again.
 const PANIC_PAUSE: Duration = Duration::from_secs(5);
 
 /// How long a stopping relay withdraws the records of its visits. The others expire.
 const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(1);
 
 struct Running {
-    store: Arc<Tended>,
+    store: Arc<StoreHandle>,
     scope: Scope,
     stop: CancellationToken,
 }
@@ -106,7 +106,7 @@ impl Daemon<'_> {
         visits.join_all().await;
     }
 
-    /// Stops the tenders of changed and removed stores, and starts those of new ones.
+    /// Stops the workers of changed and removed stores, and starts those of new ones.
     fn follow(&mut self) {
         let sources = self.shared.stores.sources();
         let now = self.shared.options.clock.now();
@@ -159,7 +159,7 @@ impl Daemon<'_> {
         telemetry::register(destinations, &scope.gauges);
         let server = self.shared.server(source.server());
         server.stores.fetch_add(1, Ordering::Relaxed);
-        let store = Arc::new(Tended::new(
+        let store = Arc::new(StoreHandle::new(
             name.clone(),
             source,
             server,
@@ -167,13 +167,14 @@ impl Daemon<'_> {
         ));
         self.shared.stores.show(&name, Some(store.clone()));
         let stop = self.shutdown.child_token();
-        let mut tender = Tender::new(self.shared.clone(), store.clone(), scope.clone(), upkeep);
+        let mut worker =
+            StoreWorker::new(self.shared.clone(), store.clone(), scope.clone(), upkeep);
         let tend = {
             let stop = stop.clone();
             async move {
                 stop.run_until_cancelled(sleep(pause)).await;
-                tender.run(&stop).await;
-                tender.upkeep
+                worker.run(&stop).await;
+                worker.upkeep
             }
         };
         let span = tracing::info_span!("store", store = &*name);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use outbox_core::{AlertKind, StoreError};
 use tokio::time::Instant;
 
-use super::set::Tended;
+use super::set::StoreHandle;
 use crate::alerts::Alerts;
 use crate::monitoring::text::cut;
 use crate::options::Backoff;
@@ -34,7 +34,7 @@ impl Failure {
     pub fn add<'a>(
         slot: &'a mut Option<Self>,
         step: Step,
-        store: &Tended,
+        store: &StoreHandle,
         error: &StoreError,
     ) -> &'a Self {
         match error {
@@ -56,14 +56,14 @@ impl Failure {
 
     /// Returns whether another outage of the store is its own. Ask before the attempt, so that an
     /// attempt that began during the server's outage does not count.
-    pub fn is_own(&self, store: &Tended) -> bool {
+    pub fn is_own(&self, store: &StoreHandle) -> bool {
         store.server.blames_store(self.since)
     }
 
     /// Fires the store's alert if it has failed for `after`. `is_own`: see [`Failure::is_own`].
     pub fn alert(
         &self,
-        (alerts, store): (&Alerts, &Tended),
+        (alerts, store): (&Alerts, &StoreHandle),
         error: &StoreError,
         after: Duration,
         is_own: bool,
@@ -90,7 +90,7 @@ impl Failure {
     }
 
     /// Ends the failure in `slot`, and its alert.
-    pub fn end(slot: &mut Option<Self>, (alerts, store): (&Alerts, &Tended)) {
+    pub fn end(slot: &mut Option<Self>, (alerts, store): (&Alerts, &StoreHandle)) {
         *slot = None;
         store.shown().is_failing = false;
         for kind in [AlertKind::Outage, AlertKind::Stopped] {
@@ -108,6 +108,6 @@ impl Failure {
     }
 }
 
-fn subject(store: &Tended) -> String {
+fn subject(store: &StoreHandle) -> String {
     format!("store:{}", store.name)
 }

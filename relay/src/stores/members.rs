@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-use super::set::{Tended, lock};
+use super::set::{StoreHandle, lock};
 use super::shared::Shared;
 use crate::monitoring::telemetry;
 use crate::runtime::signal::Signal;
@@ -69,7 +69,7 @@ pub(super) fn weight(store: &str, relay: &str) -> u64 {
 /// Keeps [`Members`] current.
 #[derive(Default)]
 pub(super) struct Anchors {
-    current: Vec<Arc<Tended>>,
+    current: Vec<Arc<StoreHandle>>,
     /// Stores that have failed as anchors, and when they may be tried again.
     resting: BTreeMap<Arc<str>, Instant>,
     /// Until then no relay is dropped, because it may not have moved to the new anchors yet.
@@ -108,7 +108,7 @@ impl Anchors {
                 break;
             }
         }
-        let is_kept = |old: &Arc<Tended>| anchors.iter().any(|new| new.name == old.name);
+        let is_kept = |old: &Arc<StoreHandle>| anchors.iter().any(|new| new.name == old.name);
         if !self.current.iter().any(is_kept) {
             self.grace_until = Some(Instant::now() + ttl);
         }
@@ -118,7 +118,10 @@ impl Anchors {
             live.extend(before.iter().cloned());
         }
         metrics::gauge!(telemetry::RELAYS).set(live.len() as f64);
-        shared.scope.health.speak(live.first() == Some(&members.me));
+        shared
+            .scope
+            .health
+            .set_coordinator(live.first() == Some(&members.me));
         if live != *before || members.changed.count() == 0 {
             tracing::info!(relays = ?live, "dividing the stores");
             *lock(&members.live) = Arc::new(live);
@@ -126,9 +129,9 @@ impl Anchors {
         }
     }
 
-    fn candidates(&mut self, shared: &Shared) -> Vec<Arc<Tended>> {
+    fn candidates(&mut self, shared: &Shared) -> Vec<Arc<StoreHandle>> {
         self.resting.retain(|_, until| *until > Instant::now());
-        let mut stores = shared.stores.tended();
+        let mut stores = shared.stores.handles();
         stores.retain(|store| {
             let is_failing = store.shown().is_failing;
             !is_failing && !store.server.is_down() && !self.resting.contains_key(&store.name)

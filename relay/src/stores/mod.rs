@@ -2,11 +2,11 @@
 //!
 //! - `source`: what the caller supplies; `set`: the stores, which change while the relay runs.
 //! - `members`: which relays are alive, and which one owns a store.
-//! - `schedule`: when one store is visited and wakes, as a state machine; `tender` drives it.
+//! - `schedule`: when one store is visited and wakes, as a state machine; `worker` drives it.
 //! - `starts`: where a new destination begins in a store that lacks it.
 //! - `failure`: when a store or its `server` is alerted.
 //! - `wake`: one period of delivery, in one of the `slots`; `upkeep`: maintenance and checks.
-//! - `daemon` and `once` run the tenders; `monitor` exports their state.
+//! - `daemon` and `once` run the workers; `monitor` exports their state.
 
 mod daemon;
 mod failure;

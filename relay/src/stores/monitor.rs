@@ -12,7 +12,7 @@ use metrics_exporter_prometheus::PrometheusBuilder;
 use outbox_core::Clock;
 use serde_json::{Value, json};
 
-use super::set::{Shown, Stage, StoreSet, Tended, lock};
+use super::set::{StoreHandle, StoreSet, StoreStatus, WakeState, lock};
 use crate::monitoring::gauges::{Series, exported, neutral};
 use crate::monitoring::health::Health;
 use crate::monitoring::http::Monitored;
@@ -45,17 +45,17 @@ pub(super) struct Monitor {
     totals: Mutex<BTreeMap<Series, f64>>,
 }
 
-fn state(shown: &Shown) -> &'static str {
-    match shown.stage {
-        Stage::Dormant if !shown.is_served => "elsewhere",
+fn state(shown: &StoreStatus) -> &'static str {
+    match shown.wake_state {
+        WakeState::Dormant if !shown.is_served => "elsewhere",
         _ if shown.is_failing || shown.is_stopped => "failing",
-        Stage::Dormant => "dormant",
-        Stage::Waiting => "waiting",
-        Stage::Awake => "awake",
+        WakeState::Dormant => "dormant",
+        WakeState::Waiting => "waiting",
+        WakeState::Awake => "awake",
     }
 }
 
-fn counts(stores: &[Arc<Tended>]) -> BTreeMap<&'static str, u32> {
+fn counts(stores: &[Arc<StoreHandle>]) -> BTreeMap<&'static str, u32> {
     let mut counts: BTreeMap<_, _> = STATES.into_iter().map(|state| (state, 0)).collect();
     for store in stores {
         *counts.entry(state(&store.shown())).or_default() += 1;
@@ -76,7 +76,7 @@ impl Monitor {
 
     /// Sets the recorder's gauges from those of the stores.
     pub fn export(&self) {
-        let (stores, mut totals) = (self.stores.tended(), lock(&self.totals));
+        let (stores, mut totals) = (self.stores.handles(), lock(&self.totals));
         for (series, total) in totals.iter_mut() {
             *total = neutral(series);
         }
@@ -106,7 +106,7 @@ impl Monitor {
     }
 }
 
-fn record(store: &Tended) {
+fn record(store: &StoreHandle) {
     let shown = store.shown().clone();
     if state(&shown) == "elsewhere" {
         return;
@@ -135,8 +135,8 @@ impl Monitored for Monitor {
 
     /// Ready while any store responds. A broken tenant must not take the relay out of service.
     fn readiness(&self) -> (bool, Value) {
-        let stores = self.stores.tended();
-        let responds = |store: &Arc<Tended>| {
+        let stores = self.stores.handles();
+        let responds = |store: &Arc<StoreHandle>| {
             let is_failing = store.shown().is_failing;
             !is_failing && store.server.is_up()
         };
@@ -160,7 +160,7 @@ impl Monitored for Monitor {
         let recorder = PrometheusBuilder::new().build_recorder();
         metrics::with_local_recorder(&recorder, || {
             telemetry::describe();
-            self.stores.tended().iter().for_each(|store| record(store));
+            self.stores.handles().iter().for_each(|store| record(store));
         });
         recorder.handle().render()
     }

@@ -13,12 +13,12 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
-use super::set::Tended;
+use super::set::StoreHandle;
 use super::shared::Shared;
 use super::upkeep::Upkeep;
 use super::wake::{Purpose, Wake};
 use super::worker::{has_work, served};
-use crate::assembly::jobs::{Job, inspect, warn_of_unreconciled};
+use crate::assembly::jobs::{PeriodicJob, inspect, warn_of_unreconciled};
 use crate::assembly::once::{Drained, Finish, OUTAGE_MAX};
 use crate::jobs::consumers::Watcher;
 use crate::leadership::scope::Scope;
@@ -26,7 +26,7 @@ use crate::leadership::scope::Scope;
 /// One store's part of the run.
 struct Run {
     shared: Arc<Shared>,
-    store: Tended,
+    store: StoreHandle,
     scope: Scope,
     upkeep: Upkeep,
     stop: CancellationToken,
@@ -56,7 +56,7 @@ pub(super) async fn run(
     warn_of_unreconciled(runs.iter().filter(is_owed).count());
     let mut watcher = Watcher::new(&shared.scope);
     let listed = watcher.round(shared.options.watching.clone());
-    stop.run_until_cancelled(inspect(Job::Consumers, listed))
+    stop.run_until_cancelled(inspect(PeriodicJob::Consumers, listed))
         .await;
     let result = |run: Run| (run.store.name.to_string(), run.result);
     runs.into_iter().map(result).collect()
@@ -78,7 +78,7 @@ impl Run {
         let (name, server) = (name.into(), shared.server(source.server()));
         let scope = shared.scope.for_store(&name);
         Self {
-            store: Tended::new(name, source.clone(), server, scope.gauges.clone()),
+            store: StoreHandle::new(name, source.clone(), server, scope.gauges.clone()),
             upkeep: Upkeep::new(shared, &scope),
             shared: shared.clone(),
             scope,

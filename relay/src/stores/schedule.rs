@@ -1,6 +1,6 @@
 //! Decides when one store is visited, and when it wakes.
 //!
-//! It is synchronous, does no I/O, and takes the time as an argument. The store's tender reports
+//! It is synchronous, does no I/O, and takes the time as an argument. The store's worker reports
 //! what has happened, and does what it returns.
 
 use std::time::Duration;

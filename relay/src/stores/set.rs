@@ -24,7 +24,7 @@ struct Inner {
     sources: Mutex<Arc<Sources>>,
     problem: Mutex<Option<String>>,
     changed: Notify,
-    tended: Mutex<BTreeMap<Arc<str>, Arc<Tended>>>,
+    handles: Mutex<BTreeMap<Arc<str>, Arc<StoreHandle>>>,
 }
 
 impl StoreSet {
@@ -47,8 +47,8 @@ impl StoreSet {
     /// Reports that a message was committed in `store`. This relay delivers it, even if the store
     /// has another owner. Returns whether it has that store.
     pub fn ring(&self, store: &str) -> bool {
-        if let Some(tended) = lock(&self.0.tended).get(store) {
-            tended.ring();
+        if let Some(handles) = lock(&self.0.handles).get(store) {
+            handles.ring();
         }
         self.sources().contains_key(store)
     }
@@ -66,15 +66,15 @@ impl StoreSet {
         self.0.changed.notified().await;
     }
 
-    /// Returns the stores that have a tender.
-    pub(super) fn tended(&self) -> Vec<Arc<Tended>> {
-        lock(&self.0.tended).values().cloned().collect()
+    /// Returns the stores that have a worker.
+    pub(super) fn handles(&self) -> Vec<Arc<StoreHandle>> {
+        lock(&self.0.handles).values().cloned().collect()
     }
 
-    pub(super) fn show(&self, name: &Arc<str>, tended: Option<Arc<Tended>>) {
-        let mut all = lock(&self.0.tended);
-        match tended {
-            Some(tended) => all.insert(name.clone(), tended),
+    pub(super) fn show(&self, name: &Arc<str>, handles: Option<Arc<StoreHandle>>) {
+        let mut all = lock(&self.0.handles);
+        match handles {
+            Some(handles) => all.insert(name.clone(), handles),
             None => all.remove(name),
         };
     }
@@ -86,9 +86,9 @@ impl fmt::Debug for StoreSet {
     }
 }
 
-/// What a store's tender is doing.
+/// What a store's worker is doing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(super) enum WakeState {
     #[default]
     Dormant,
     /// It waits for a slot.
@@ -96,10 +96,10 @@ pub(super) enum Stage {
     Awake,
 }
 
-/// The state of a store, as its tender last set it.
+/// The state of a store, as its worker last set it.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Shown {
-    pub stage: Stage,
+pub(super) struct StoreStatus {
+    pub wake_state: WakeState,
     /// This relay is responsible for it.
     pub is_served: bool,
     /// Its last visit or wake has failed.
@@ -110,8 +110,8 @@ pub(super) struct Shown {
     pub waits_since: Option<Instant>,
 }
 
-/// One store that has a tender.
-pub(super) struct Tended {
+/// One store that has a worker.
+pub(super) struct StoreHandle {
     pub name: Arc<str>,
     pub source: Arc<dyn StoreSource>,
     pub server: Arc<Server>,
@@ -126,10 +126,10 @@ pub(super) struct Tended {
     /// It has passed the guards.
     pub is_guarded: AtomicBool,
     is_rung: AtomicBool,
-    shown: Mutex<Shown>,
+    shown: Mutex<StoreStatus>,
 }
 
-impl Tended {
+impl StoreHandle {
     pub fn new(
         name: Arc<str>,
         source: Arc<dyn StoreSource>,
@@ -158,11 +158,11 @@ impl Tended {
     }
 
     /// Returns whether a wake-up notification has arrived since the last call.
-    pub fn take_ring(&self) -> bool {
+    pub fn take_wake_up(&self) -> bool {
         self.is_rung.swap(false, Ordering::SeqCst)
     }
 
-    pub fn shown(&self) -> MutexGuard<'_, Shown> {
+    pub fn shown(&self) -> MutexGuard<'_, StoreStatus> {
         lock(&self.shown)
     }
 }

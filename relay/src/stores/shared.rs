@@ -1,4 +1,4 @@
-//! What the tenders of all stores share.
+//! What the workers of all stores share.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::members::Members;
 use super::server::Server;
-use super::set::{StoreSet, Tended, lock};
+use super::set::{StoreHandle, StoreSet, lock};
 use super::slots::Slots;
 use super::source::MultiStoreOptions;
 use super::starts::Starts;
@@ -92,14 +92,14 @@ impl Shared {
 
     /// Returns the longest time between two visits of `store` while it is unchanged, if visits are
     /// skipped. Few stores do not need that, and their records expire sooner without it.
-    pub fn skipping(&self, store: &Tended) -> Option<Duration> {
+    pub fn skipping(&self, store: &StoreHandle) -> Option<Duration> {
         let interval = self.many.visit_interval;
         let round = self.round().filter(|_| store.source.has_change_counter())?;
         (round >= interval * 2).then(|| round.min(interval * SKIPPED_MAX))
     }
 
     /// Asks the store's server whether a visit can be skipped.
-    pub async fn is_unchanged(&self, store: &Tended) -> bool {
+    pub async fn is_unchanged(&self, store: &StoreHandle) -> bool {
         let _permits = store.server.admit(false).await;
         let asked = tokio::time::timeout(VISIT_TIMEOUT, store.source.is_unchanged());
         asked.await.unwrap_or(false)
@@ -111,7 +111,11 @@ impl Shared {
     }
 
     /// Visits a store when its server has room.
-    pub async fn visit(&self, store: &Tended, valid_for: Duration) -> Result<Visit, StoreError> {
+    pub async fn visit(
+        &self,
+        store: &StoreHandle,
+        valid_for: Duration,
+    ) -> Result<Visit, StoreError> {
         let is_failing = store.shown().is_failing;
         let _permits = store.server.admit(is_failing).await;
         self.visit_now(store, valid_for, VISIT_TIMEOUT).await
@@ -119,7 +123,7 @@ impl Shared {
 
     pub async fn visit_now(
         &self,
-        store: &Tended,
+        store: &StoreHandle,
         valid_for: Duration,
         timeout: Duration,
     ) -> Result<Visit, StoreError> {

@@ -112,11 +112,11 @@ impl Starts {
             }
             if !std::mem::replace(&mut has_nudged, true) {
                 // This relay rarely visits the stores that others own.
-                let (tended, state) = (stores.tended(), lock(&self.state));
-                let unvisited = tended
+                let (handles, state) = (stores.handles(), lock(&self.state));
+                let unvisited = handles
                     .iter()
                     .filter(|t| !state.stored.contains_key(&*t.name));
-                unvisited.for_each(|tended| tended.nudge.notify_one());
+                unvisited.for_each(|handles| handles.nudge.notify_one());
             }
             sleep(POLL).await;
         }

@@ -8,9 +8,9 @@ use tokio::time::{Instant, sleep};
 
 use super::server::Server;
 use super::shared::Shared;
-use crate::assembly::jobs::{Job, Rounds};
+use crate::assembly::jobs::{PeriodicJob, Rounds};
 use crate::jobs::checks;
-use crate::jobs::maintenance::Housekeeper;
+use crate::jobs::maintenance::Maintainer;
 use crate::jobs::reconciling::Overdue;
 use crate::leadership::scope::Scope;
 use crate::leadership::store_relay::StoreRelay;
@@ -54,12 +54,12 @@ impl Upkeep {
         let Rounds {
             keeper, checker, ..
         } = &self.rounds;
-        let is_failing = keeper.as_ref().is_some_and(Housekeeper::is_failing);
+        let is_failing = keeper.as_ref().is_some_and(Maintainer::is_failing);
         let interval = match is_failing || checker.has_problems() {
             true => REINSPECTION_INTERVAL,
             false => INSPECTION_INTERVAL,
         };
-        if !self.rounds.is_due(Job::Checks, interval) {
+        if !self.rounds.is_due(PeriodicJob::Checks, interval) {
             return false;
         }
         let at = *self.inspect_at.get_or_insert_with(|| server.inspection());
@@ -85,10 +85,10 @@ impl Upkeep {
                 working.is_in_round.store(true, Ordering::Relaxed);
                 let inspects = self.inspect_at.is_some_and(|at| at <= Instant::now());
                 let awake_for = woke_at.elapsed();
-                for job in Job::ALL {
+                for job in PeriodicJob::ALL {
                     if is_due(&self.rounds, job, inspects, awake_for) {
                         self.rounds.run(job, relay).await.ok();
-                        if job == Job::Checks {
+                        if job == PeriodicJob::Checks {
                             self.inspect_at = None;
                         }
                     }
@@ -101,23 +101,23 @@ impl Upkeep {
     }
 }
 
-fn is_due(rounds: &Rounds, job: Job, inspects: bool, awake_for: Duration) -> bool {
+fn is_due(rounds: &Rounds, job: PeriodicJob, inspects: bool, awake_for: Duration) -> bool {
     let is_after = |interval| rounds.is_due(job, interval);
     // Maintenance costs as much as a whole wake, so a short one leaves it to an inspection.
     let is_long = inspects || awake_for >= limits::TICK;
     match job {
-        Job::Maintenance => {
-            let interval = rounds.keeper.as_ref().map(Housekeeper::interval);
+        PeriodicJob::Maintenance => {
+            let interval = rounds.keeper.as_ref().map(Maintainer::interval);
             is_long && interval.is_some_and(is_after)
         }
-        Job::Consumers | Job::Checks => {
+        PeriodicJob::Consumers | PeriodicJob::Checks => {
             let has_lasted = awake_for >= checks::INTERVAL || rounds.checker.has_problems();
             inspects || (has_lasted && is_after(checks::INTERVAL))
         }
-        Job::BacklogGauges => inspects || (is_long && is_after(limits::SURVEY_INTERVAL)),
+        PeriodicJob::BacklogGauges => inspects || (is_long && is_after(limits::SURVEY_INTERVAL)),
         // They have loops of their own.
-        Job::Timers | Job::Reconciliation => false,
-        Job::History | Job::WakeUps => false,
+        PeriodicJob::Timers | PeriodicJob::Reconciliation => false,
+        PeriodicJob::History | PeriodicJob::WakeUps => false,
     }
 }
 

@@ -8,7 +8,7 @@ use outbox_core::StoreError;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::set::{Stage, Tended};
+use super::set::{StoreHandle, WakeState};
 use super::shared::Shared;
 use super::slots::{Offer, Slot};
 use super::source::OpenedStore;
@@ -61,7 +61,7 @@ pub(super) struct Woken {
 
 pub(super) struct Wake<'a> {
     pub shared: &'a Shared,
-    pub store: &'a Tended,
+    pub store: &'a StoreHandle,
     pub scope: &'a Scope,
     pub stop: &'a CancellationToken,
 }
@@ -81,7 +81,7 @@ impl Wake<'_> {
             ..
         } = *self;
         let waits_since = matches!(purpose, Purpose::Work).then(Instant::now);
-        self.show(Stage::Waiting, waits_since);
+        self.show(WakeState::Waiting, waits_since);
         let starts = shared.starts.of(&store.name, &shared.stores);
         let starts = stop.run_until_cancelled(starts).await?;
         let slots = async {
@@ -91,7 +91,7 @@ impl Wake<'_> {
             ]
         };
         let slots = stop.run_until_cancelled(slots).await?;
-        self.show(Stage::Awake, None);
+        self.show(WakeState::Awake, None);
         metrics::counter!(telemetry::WAKES).increment(1);
         let woke_at = Instant::now();
         let open = bounded_by(OPEN_TIMEOUT, "open", store.source.open());
@@ -113,13 +113,13 @@ impl Wake<'_> {
             }
             Err(error) => Err(error),
         };
-        self.show(Stage::Dormant, None);
+        self.show(WakeState::Dormant, None);
         Some(woken)
     }
 
-    fn show(&self, stage: Stage, waits_since: Option<Instant>) {
+    fn show(&self, wake_state: WakeState, waits_since: Option<Instant>) {
         let mut shown = self.store.shown();
-        (shown.stage, shown.waits_since) = (stage, waits_since);
+        (shown.wake_state, shown.waits_since) = (wake_state, waits_since);
     }
 
     fn relay(&self, mut opened: OpenedStore, starts: &ByDestination) -> StoreRelay {
@@ -224,7 +224,7 @@ impl Wake<'_> {
             let mut shown = BTreeSet::new();
             let look = timeout(
                 CLOSE_TIMEOUT,
-                survey::look(&*relay.store, self.scope, &mut shown),
+                survey::measure(&*relay.store, self.scope, &mut shown),
             );
             self.stop.run_until_cancelled(look).await;
         }

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use super::failure::{Failure, Step};
 use super::members::weight;
 use super::schedule::{Found, Next, Now, Schedule, VISIT_SPACING};
-use super::set::Tended;
+use super::set::StoreHandle;
 use super::shared::Shared;
 use super::source::StoreSource;
 use super::upkeep::Upkeep;
@@ -20,9 +20,9 @@ use crate::leadership::scope::Scope;
 use crate::logger;
 use crate::monitoring::telemetry;
 
-pub(super) struct Tender {
+pub(super) struct StoreWorker {
     shared: Arc<Shared>,
-    store: Arc<Tended>,
+    store: Arc<StoreHandle>,
     scope: Scope,
     pub upkeep: Upkeep,
     failure: Option<Failure>,
@@ -52,9 +52,9 @@ pub(super) fn has_work(visit: &Visit, source: &dyn StoreSource) -> bool {
         || served(visit, source).any(|found| found.has_work || found.owner.is_some())
 }
 
-impl Tender {
-    /// `scope` may come from the store's previous tender, with alerts that are firing.
-    pub fn new(shared: Arc<Shared>, store: Arc<Tended>, scope: Scope, upkeep: Upkeep) -> Self {
+impl StoreWorker {
+    /// `scope` may come from the store's previous worker, with alerts that are firing.
+    pub fn new(shared: Arc<Shared>, store: Arc<StoreHandle>, scope: Scope, upkeep: Upkeep) -> Self {
         // Another hash than the one that ranks the relays, which is high at the owner.
         let phase = weight(&shared.options.instance, &store.name);
         let is_unwell = scope.alerts.is_any_firing();
@@ -144,7 +144,7 @@ impl Tender {
     /// the regular one, or `None` after a stop.
     async fn turn(&mut self, stop: &CancellationToken) -> Option<Option<Instant>> {
         let (shared, store) = (self.shared.clone(), self.store.clone());
-        let is_rung = store.take_ring();
+        let is_rung = store.take_wake_up();
         self.schedule.visit_begins(self.now(), is_rung);
         let is_own = self.failure.as_ref().is_some_and(|f| f.is_own(&store));
         let (began, number) = (Instant::now(), store.visits.load(Ordering::SeqCst) + 1);

@@ -34,11 +34,19 @@ async fn a_gap_that_stays_open_is_told_once_and_so_is_its_end() {
     assert_eq!(bed.broker.seqs(), [2], "nothing waits for the gap");
     assert!(firing(&bed, AlertKind::StuckGap).is_empty(), "young still");
     pass(Duration::from_secs(600)).await;
-    let told = firing(&bed, AlertKind::StuckGap);
-    assert_eq!(told.len(), 1, "{told:?}");
-    assert_eq!(told[0].destination.as_deref(), Some("d"));
-    assert!(told[0].text.contains("1 open gap(s)"), "{}", told[0].text);
-    assert!(told[0].text.contains("outbox doctor"), "{}", told[0].text);
+    let alerted = firing(&bed, AlertKind::StuckGap);
+    assert_eq!(alerted.len(), 1, "{alerted:?}");
+    assert_eq!(alerted[0].destination.as_deref(), Some("d"));
+    assert!(
+        alerted[0].text.contains("1 open gap(s)"),
+        "{}",
+        alerted[0].text
+    );
+    assert!(
+        alerted[0].text.contains("outbox doctor"),
+        "{}",
+        alerted[0].text
+    );
     assert_eq!(resolved(&bed, AlertKind::StuckGap), 0);
     bed.store.commit(held);
     bed.done().await;
@@ -60,12 +68,12 @@ async fn a_destination_that_lags_is_told_once_and_so_is_its_recovery() {
         "not yet five minutes"
     );
     pass(Duration::from_secs(900)).await;
-    let told = firing(&bed, AlertKind::Lag);
-    assert_eq!(told.len(), 1, "{told:?}");
+    let alerted = firing(&bed, AlertKind::Lag);
+    assert_eq!(alerted.len(), 1, "{alerted:?}");
     assert!(
-        told[0].text.contains("threshold: 300 s"),
+        alerted[0].text.contains("threshold: 300 s"),
         "{}",
-        told[0].text
+        alerted[0].text
     );
     bed.broker.state().outage = false;
     bed.done().await;
@@ -117,8 +125,12 @@ async fn messages_that_were_resent_meanwhile_are_not_told_as_dead() {
     }
     bed.store.request("d", RequestAction::Discard, &[3, 4]);
     pass(AN_INTERVAL).await;
-    let told = firing(&bed, AlertKind::Dead);
-    assert_eq!(told.last().map(|alert| alert.count), Some(1), "{told:?}");
+    let alerted = firing(&bed, AlertKind::Dead);
+    assert_eq!(
+        alerted.last().map(|alert| alert.count),
+        Some(1),
+        "{alerted:?}"
+    );
     relay.stop().await;
 }
 
@@ -189,9 +201,13 @@ async fn ledgers_are_compared_when_it_is_time_and_losses_are_told_until_they_are
     let relay = bed.start_with(options);
     pass(Duration::from_secs(305)).await;
     assert_eq!(ledgers.asked.load(Ordering::SeqCst), 1);
-    let told = firing(&bed, AlertKind::Losses);
-    assert_eq!(told.len(), 1, "{told:?}");
-    assert!(told[0].text.contains("7 are missing"), "{}", told[0].text);
+    let alerted = firing(&bed, AlertKind::Losses);
+    assert_eq!(alerted.len(), 1, "{alerted:?}");
+    assert!(
+        alerted[0].text.contains("7 are missing"),
+        "{}",
+        alerted[0].text
+    );
     // Only a worse result notifies again.
     for (missing, notices) in [(7, 1), (5, 1), (9, 2)] {
         ledgers.missing.store(missing, Ordering::SeqCst);
@@ -216,15 +232,15 @@ async fn losses_of_a_paused_destination_are_not_told_to_be_over_and_told_anew_wh
         reconciler: ledgers.clone(),
     }];
     let relay = bed.start_with(options);
-    let told = || firing(&bed, AlertKind::Losses).len();
+    let alerted = || firing(&bed, AlertKind::Losses).len();
     pass(Duration::from_secs(305)).await;
-    assert_eq!(told(), 1);
+    assert_eq!(alerted(), 1);
     bed.store.pause("d", true);
     pass(Duration::from_secs(600)).await;
-    assert_eq!((told(), resolved(&bed, AlertKind::Losses)), (1, 0));
+    assert_eq!((alerted(), resolved(&bed, AlertKind::Losses)), (1, 0));
     bed.store.pause("d", false);
     pass(Duration::from_secs(300)).await;
-    assert_eq!((told(), resolved(&bed, AlertKind::Losses)), (2, 0));
+    assert_eq!((alerted(), resolved(&bed, AlertKind::Losses)), (2, 0));
     relay.stop().await;
 }
 
@@ -269,19 +285,19 @@ async fn restarts_and_recent_losses_of_a_consumer_are_alerted() {
     }];
     let relay = bed.start_with(options);
     pass(AN_INTERVAL).await;
-    let told = firing(&bed, AlertKind::Unapplied);
-    assert_eq!(told[0].destination.as_deref(), Some("billing"));
-    let has_told = |words| {
-        let told = firing(&bed, AlertKind::Unapplied);
-        told.iter().any(|alert| alert.text.contains(words))
+    let alerted = firing(&bed, AlertKind::Unapplied);
+    assert_eq!(alerted[0].destination.as_deref(), Some("billing"));
+    let has_reported = |words| {
+        let alerted = firing(&bed, AlertKind::Unapplied);
+        alerted.iter().any(|alert| alert.text.contains(words))
     };
-    assert_eq!(told.len(), 2, "{told:?}");
-    assert!(has_told("crashed 5 times") && has_told("missed 6 records"));
+    assert_eq!(alerted.len(), 2, "{alerted:?}");
+    assert!(has_reported("crashed 5 times") && has_reported("missed 6 records"));
 
     (health.lost, health.blocked_keys) = (9, 1);
     *inbox.0.lock().expect("unpoisoned") = vec![health.clone()];
     pass(AN_INTERVAL).await;
-    assert!(has_told("missed 9 records") && has_told("1 key blocked"));
+    assert!(has_reported("missed 9 records") && has_reported("1 key blocked"));
 
     (health.restarts, health.blocked_keys) = (0, 0);
     health.lost_seconds = Some(7_200);
@@ -312,11 +328,11 @@ async fn failing_and_lastingly_unavailable_handlers_are_alerted_and_resolved() {
     (health.unavailable_seconds, health.near_exhaustion) = (Some(300), 2);
     *inbox.0.lock().expect("unpoisoned") = vec![health];
     pass(AN_INTERVAL).await;
-    let told = firing(&bed, AlertKind::Unapplied);
-    let has_told = |words| told.iter().any(|alert| alert.text.contains(words));
-    assert_eq!(told.len(), 2, "{told:?}");
-    assert!(has_told("soon dead-letter 2 messages") && has_told("postponed 3 messages"));
-    assert!(!has_told("4111"));
+    let alerted = firing(&bed, AlertKind::Unapplied);
+    let has_reported = |words| alerted.iter().any(|alert| alert.text.contains(words));
+    assert_eq!(alerted.len(), 2, "{alerted:?}");
+    assert!(has_reported("soon dead-letter 2 messages") && has_reported("postponed 3 messages"));
+    assert!(!has_reported("4111"));
 
     inbox.0.lock().expect("unpoisoned").clear();
     pass(AN_INTERVAL).await;
@@ -347,10 +363,14 @@ async fn a_consumer_that_does_not_apply_what_was_sent_is_told_of_by_one_relay() 
 
     standing(0.0, Some(700.0));
     pass(AN_INTERVAL).await;
-    let told = firing(&bed, AlertKind::Unapplied);
-    assert_eq!(told.len(), 1, "{told:?}");
-    assert_eq!(told[0].destination.as_deref(), Some("billing"));
-    assert!(told[0].text.contains("sent 11 min ago"), "{}", told[0].text);
+    let alerted = firing(&bed, AlertKind::Unapplied);
+    assert_eq!(alerted.len(), 1, "{alerted:?}");
+    assert_eq!(alerted[0].destination.as_deref(), Some("billing"));
+    assert!(
+        alerted[0].text.contains("sent 11 min ago"),
+        "{}",
+        alerted[0].text
+    );
     let reported = bed.store.tables().reports.clone();
     assert!(reported.iter().any(|report| !report.consumers.is_empty()));
     standing(0.0, None);
@@ -360,12 +380,12 @@ async fn a_consumer_that_does_not_apply_what_was_sent_is_told_of_by_one_relay() 
     // The consumer of an unreachable inbox counts as silent.
     *inbox.0.lock().expect("unpoisoned") = None;
     pass(Duration::from_secs(700)).await;
-    let told = firing(&bed, AlertKind::Unapplied);
-    assert_eq!(told.len(), 2, "{told:?}");
+    let alerted = firing(&bed, AlertKind::Unapplied);
+    assert_eq!(alerted.len(), 2, "{alerted:?}");
     assert!(
-        told[1].text.contains("has been unknown for"),
+        alerted[1].text.contains("has been unknown for"),
         "{}",
-        told[1].text
+        alerted[1].text
     );
     for relay in relays {
         relay.stop().await;
@@ -380,7 +400,7 @@ async fn the_store_is_told_how_each_destination_does_and_only_when_that_changes(
         let report = bed.store.tables().reports.last().cloned();
         report.and_then(|report| report.destinations.get("d").cloned())
     };
-    let told = || bed.store.tables().reports.len();
+    let alerted = || bed.store.tables().reports.len();
     let relay = bed.start("a");
     bed.until("it runs", || {
         last().is_some_and(|d| d.state == LeadState::Running)
@@ -395,9 +415,13 @@ async fn the_store_is_told_how_each_destination_does_and_only_when_that_changes(
         last().is_some_and(|d| d.sent_per_second == 0.0)
     })
     .await;
-    let before = told();
+    let before = alerted();
     pass(Duration::from_secs(600)).await;
-    assert_eq!(told(), before, "an idle relay writes nothing but its beat");
+    assert_eq!(
+        alerted(),
+        before,
+        "an idle relay writes nothing but its beat"
+    );
     bed.broker.state().outage = true;
     bed.enqueue("k");
     bed.until("the outage", || {
@@ -434,13 +458,17 @@ async fn messages_that_nobody_covers_are_told_of_with_topic_and_count() {
     let mistyped = || bed.store.enqueue(Message::bytes("odres.placed", "x"));
     mistyped();
     pass(Duration::from_secs(5)).await;
-    let told = firing(&bed, AlertKind::Unrouted);
-    assert_eq!(told.len(), 1, "two destinations, one notice: {told:?}");
-    assert_eq!(told[0].count, 1);
+    let alerted = firing(&bed, AlertKind::Unrouted);
+    assert_eq!(
+        alerted.len(),
+        1,
+        "two destinations, one notice: {alerted:?}"
+    );
+    assert_eq!(alerted[0].count, 1);
     assert!(
-        told[0].text.contains("\"odres.placed\""),
+        alerted[0].text.contains("\"odres.placed\""),
         "{}",
-        told[0].text
+        alerted[0].text
     );
     for _ in 0..3 {
         mistyped();
@@ -452,8 +480,8 @@ async fn messages_that_nobody_covers_are_told_of_with_topic_and_count() {
         "summed up first"
     );
     pass(AN_INTERVAL).await;
-    let told = firing(&bed, AlertKind::Unrouted);
-    assert_eq!(told.iter().map(|a| a.count).collect::<Vec<_>>(), [1, 3]);
+    let alerted = firing(&bed, AlertKind::Unrouted);
+    assert_eq!(alerted.iter().map(|a| a.count).collect::<Vec<_>>(), [1, 3]);
     assert_eq!(bed.broker.seqs(), [] as [i64; 0]);
     relay.stop().await;
 }
@@ -464,13 +492,13 @@ async fn rows_in_the_default_partition_are_told_of_until_they_are_gone() {
     bed.store.tables().default_rows = 5;
     let relay = bed.start("a");
     pass(Duration::from_secs(30)).await;
-    let told = firing(&bed, AlertKind::DefaultPartition);
-    assert_eq!(told.len(), 1, "{told:?}");
+    let alerted = firing(&bed, AlertKind::DefaultPartition);
+    assert_eq!(alerted.len(), 1, "{alerted:?}");
     assert_eq!(
-        told[0].destination, None,
+        alerted[0].destination, None,
         "it is the store's, not one destination's"
     );
-    assert!(told[0].text.contains("5 row(s)"), "{}", told[0].text);
+    assert!(alerted[0].text.contains("5 row(s)"), "{}", alerted[0].text);
     bed.store.tables().default_rows = 7;
     pass(Duration::from_secs(300)).await;
     assert_eq!(firing(&bed, AlertKind::DefaultPartition).len(), 1);
@@ -521,12 +549,16 @@ async fn duplicates_that_nobody_has_sent_are_told_of_with_their_seq() {
     bed.enqueue("k");
     bed.done().await;
     pass(AN_INTERVAL).await;
-    let told = firing(&bed, kind);
-    assert_eq!(told.iter().map(|a| a.count).sum::<u64>(), 2, "{told:?}");
+    let alerted = firing(&bed, kind);
+    assert_eq!(
+        alerted.iter().map(|a| a.count).sum::<u64>(),
+        2,
+        "{alerted:?}"
+    );
     assert!(
-        told[0].text.contains("starting at seq 2"),
+        alerted[0].text.contains("starting at seq 2"),
         "{}",
-        told[0].text
+        alerted[0].text
     );
     relay.stop().await;
 }
@@ -551,9 +583,13 @@ async fn a_store_that_was_set_back_stops_with_one_notice_until_another_history_b
         [1, 2, 3, 4, 5],
         "nothing of the new ones"
     );
-    let told = firing(&bed, AlertKind::Stopped);
-    assert_eq!(told.len(), 1, "{told:?}");
-    assert!(told[0].text.contains("outbox adopt"), "{}", told[0].text);
+    let alerted = firing(&bed, AlertKind::Stopped);
+    assert_eq!(alerted.len(), 1, "{alerted:?}");
+    assert!(
+        alerted[0].text.contains("outbox adopt"),
+        "{}",
+        alerted[0].text
+    );
     assert_eq!(resolved(&bed, AlertKind::Stopped), 0);
     // Occasional dropped connections do not change the alert.
     for _ in 0..2 {
@@ -578,15 +614,15 @@ async fn of_a_paused_destination_nothing_is_told_again_until_it_is_resumed() {
     bed.broker.state().outage = true;
     bed.enqueue("k");
     let relay = bed.start("a");
-    let told = || firing(&bed, AlertKind::Outage).len();
-    bed.until("it is told", || told() == 1).await;
+    let alerted = || firing(&bed, AlertKind::Outage).len();
+    bed.until("it is told", || alerted() == 1).await;
     bed.store.pause("d", true);
     pass(AN_INTERVAL).await;
     tokio::time::advance(Duration::from_hours(25)).await;
     pass(AN_INTERVAL).await;
-    assert_eq!((told(), resolved(&bed, AlertKind::Outage)), (1, 1));
+    assert_eq!((alerted(), resolved(&bed, AlertKind::Outage)), (1, 1));
     bed.store.pause("d", false);
-    bed.until("it is still so", || told() == 2).await;
+    bed.until("it is still so", || alerted() == 2).await;
     relay.stop().await;
 }
 
@@ -594,10 +630,10 @@ async fn of_a_paused_destination_nothing_is_told_again_until_it_is_resumed() {
 async fn a_destination_that_stopped_and_runs_elsewhere_is_that_relays_to_tell_of() {
     let bed = Bed::new(ScriptedBroker::plain());
     let owner = || bed.store.owners()["d"].clone();
-    let told = || firing(&bed, AlertKind::Stopped).len();
+    let alerted = || firing(&bed, AlertKind::Stopped).len();
     bed.store.tables().foreign = true;
     let first = bed.start("a");
-    bed.until("it is told", || told() == 1).await;
+    bed.until("it is told", || alerted() == 1).await;
     bed.store.tables().foreign = false;
     let second = bed.start("b");
     bed.until("b leads", || owner().as_deref() == Some("b"))
@@ -611,6 +647,6 @@ async fn a_destination_that_stopped_and_runs_elsewhere_is_that_relays_to_tell_of
     assert!(last.last().is_some_and(|report| !stopped(report)));
     bed.store.tables().foreign = true;
     second.stop().await;
-    bed.until("it is told anew", || told() == 2).await;
+    bed.until("it is told anew", || alerted() == 2).await;
     first.stop().await;
 }

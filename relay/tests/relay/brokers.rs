@@ -59,7 +59,7 @@ async fn a_relay_that_dies_at_a_slow_broker_has_seconds_to_send_again_not_minute
 }
 
 /// One partition in sixteen.
-fn is_away(message: &Pending) -> bool {
+fn is_unavailable(message: &Pending) -> bool {
     let key = message.key.as_deref().unwrap_or_default();
     key.len() > 1 && key[1..].parse::<u32>().is_ok_and(|n| n % 16 == 3)
 }
@@ -72,7 +72,7 @@ async fn while_one_partition_is_away_for_minutes_the_others_go_at_full_speed_and
     bed.broker.state().targets = outbox_core::Targets::named(move |_, key| {
         partition(key.expect("a key")).to_string().into()
     });
-    bed.broker.script(|message| match is_away(message) {
+    bed.broker.script(|message| match is_unavailable(message) {
         true => Fate::Held,
         false => Fate::Accept,
     });
@@ -153,10 +153,10 @@ async fn a_single_message_without_a_place_is_told_of_with_what_the_broker_said_a
     pass(Duration::from_secs(4)).await;
     assert_eq!(bed.alerts.of(AlertKind::Outage, AlertState::Firing), []);
     pass(Duration::from_secs(3)).await;
-    let told = bed.alerts.of(AlertKind::Outage, AlertState::Firing);
-    assert_eq!(told.len(), 1, "{told:?}");
-    let names_both = told[0].text.contains("topic \"orders.placed\": Held");
-    assert!(names_both, "{}", told[0].text);
+    let alerted = bed.alerts.of(AlertKind::Outage, AlertState::Firing);
+    assert_eq!(alerted.len(), 1, "{alerted:?}");
+    let names_both = alerted[0].text.contains("topic \"orders.placed\": Held");
+    assert!(names_both, "{}", alerted[0].text);
     assert_eq!(bed.alerts.of(AlertKind::Lag, AlertState::Firing), []);
     pass(Duration::from_secs(600)).await;
     let states = [AlertState::Firing, AlertState::Resolved];
@@ -176,7 +176,7 @@ async fn a_single_message_without_a_place_is_told_of_with_what_the_broker_said_a
 async fn an_outage_of_a_part_is_over_when_nothing_is_held_any_more_and_not_before() {
     let bed = Bed::new(ScriptedBroker::plain());
     let count = |state| bed.alerts.of(AlertKind::Outage, state).len();
-    let told = || (count(AlertState::Firing), count(AlertState::Resolved));
+    let alerted = || (count(AlertState::Firing), count(AlertState::Resolved));
     let holds = |keys: &'static [&str]| {
         bed.broker.script(|message| {
             let key = message.key.as_deref().unwrap_or_default();
@@ -193,19 +193,19 @@ async fn an_outage_of_a_part_is_over_when_nothing_is_held_any_more_and_not_befor
     bed.enqueue("k2");
     let relay = bed.start("a");
     pass(Duration::from_secs(60)).await;
-    assert_eq!(told(), (1, 0));
+    assert_eq!(alerted(), (1, 0));
     // Once another message passes, the alert for the held ones replaces the total outage.
     bed.store.tables().broken = 1;
     bed.enqueue("k3");
     pass(Duration::from_secs(60)).await;
-    assert_eq!((bed.broker.seqs(), told()), (vec![3], (2, 1)));
+    assert_eq!((bed.broker.seqs(), alerted()), (vec![3], (2, 1)));
     holds(&["k2"]);
     pass(Duration::from_secs(120)).await;
     // It has fired again for the second message, after the rate limit's interval.
-    assert_eq!((bed.broker.seqs(), told()), (vec![3, 1], (3, 1)));
+    assert_eq!((bed.broker.seqs(), alerted()), (vec![3, 1], (3, 1)));
     bed.store.request("d", RequestAction::Discard, &[2]);
     pass(Duration::from_secs(60)).await;
-    assert_eq!(told(), (3, 2));
+    assert_eq!(alerted(), (3, 2));
     relay.stop().await;
 }
 

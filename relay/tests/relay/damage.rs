@@ -10,7 +10,7 @@ use crate::support::{Bed, ScriptedBroker, destination, pass};
 async fn a_page_that_cannot_be_read_is_told_of_and_has_nothing_sent_again_and_again() {
     let bed = Bed::new(ScriptedBroker::plain());
     let count = |state| bed.alerts.of(AlertKind::Outage, state).len();
-    let told = || (count(AlertState::Firing), count(AlertState::Resolved));
+    let alerted = || (count(AlertState::Firing), count(AlertState::Resolved));
     let state = || {
         let reports = &bed.store.tables().reports;
         reports
@@ -25,9 +25,9 @@ async fn a_page_that_cannot_be_read_is_told_of_and_has_nothing_sent_again_and_ag
     options.page.rows = 10;
     let relay = bed.start_with(options);
     pass(Duration::from_secs(4)).await;
-    assert_eq!(told(), (0, 0), "it may pass");
+    assert_eq!(alerted(), (0, 0), "it may pass");
     pass(Duration::from_secs(600)).await;
-    assert_eq!(told(), (1, 0));
+    assert_eq!(alerted(), (1, 0));
     let alert = &bed.alerts.of(AlertKind::Outage, AlertState::Firing)[0];
     assert_eq!(alert.destination.as_deref(), Some("d"));
     assert!(alert.text.contains("invalid page"), "{}", alert.text);
@@ -44,7 +44,7 @@ async fn a_page_that_cannot_be_read_is_told_of_and_has_nothing_sent_again_and_ag
     bed.store.roll_back(open);
     bed.done().await;
     pass(Duration::from_secs(65)).await;
-    assert_eq!((told(), state()), ((1, 1), Some(LeadState::Running)));
+    assert_eq!((alerted(), state()), ((1, 1), Some(LeadState::Running)));
     relay.stop().await;
 }
 
@@ -58,9 +58,9 @@ async fn a_store_that_answers_nobody_is_told_of_once_and_not_for_each_destinatio
     pass(Duration::from_secs(5)).await;
     bed.store.tables().down = true;
     pass(Duration::from_secs(30)).await;
-    let told = bed.alerts.of(AlertKind::Outage, AlertState::Firing);
-    assert_eq!(told.len(), 1, "{told:?}");
-    assert_eq!(told[0].destination, None);
+    let alerted = bed.alerts.of(AlertKind::Outage, AlertState::Firing);
+    assert_eq!(alerted.len(), 1, "{alerted:?}");
+    assert_eq!(alerted[0].destination, None);
     bed.store.tables().down = false;
     relay.stop().await;
 }

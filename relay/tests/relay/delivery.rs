@@ -392,7 +392,7 @@ async fn an_idle_leader_leaves_its_store_alone_and_comes_at_the_bell() {
 #[tokio::test(start_paused = true)]
 async fn messages_expire_by_the_clock_of_their_store() {
     let bed = Bed::new(ScriptedBroker::plain());
-    bed.store.tables().tells_time = true;
+    bed.store.tables().has_own_clock = true;
     let ahead = bed.clock.twin();
     ahead.jump(Duration::from_secs(3_600));
     let options = RelayOptions {

@@ -101,7 +101,7 @@ impl Run {
     fn new(world: Arc<World>) -> Self {
         let clock = WallClock::new(TestClock::new());
         let store = MemoryStore::new(clock.clone());
-        store.tables().tells_time = true;
+        store.tables().has_own_clock = true;
         let servers = (0..world.plan.routes.len()).map(|route| {
             store.declare(destination(&world.plan, route));
             Arc::default()

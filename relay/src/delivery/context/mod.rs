@@ -52,7 +52,7 @@ pub(crate) struct Context {
     /// The control version last read from the board.
     pub control: watch::Receiver<i64>,
     /// Raised by a wake-up notification: there may be something to send.
-    pub bell: Signal,
+    pub wake_ups: Signal,
     pub budget: Arc<Budget>,
     pub commons: Arc<Commons>,
     pub meters: Meters,

@@ -282,7 +282,7 @@ impl Pace {
     }
 
     /// Handles a wake-up notification: a message may have been committed.
-    pub(crate) fn rung(&self) {
+    pub(crate) fn notified(&self) {
         self.polls.reschedule(Schedule::restart);
     }
 }

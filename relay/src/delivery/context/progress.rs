@@ -174,7 +174,7 @@ impl Context {
     }
 
     /// Reports that the cursor has moved, or that there is nothing to read.
-    pub(crate) fn got_through(&self) {
+    pub(crate) fn made_progress(&self) {
         if self.is_failing() {
             self.progress.history().timeouts = 0;
             self.report(|condition| condition.store = None);

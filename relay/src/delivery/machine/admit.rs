@@ -80,7 +80,7 @@ impl Delivery {
             target,
             serial: self.serial,
             stage,
-            company: goes_alone.then_some(1),
+            call_size_max: goes_alone.then_some(1),
             partition: partition_of(&self.targets.naming, message),
         }
     }

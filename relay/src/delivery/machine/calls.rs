@@ -185,7 +185,7 @@ impl Delivery {
                     break;
                 }
                 let most = ticket
-                    .company
+                    .call_size_max
                     .map_or(limit.rows, |most| limit.rows.min(most as usize));
                 if messages.len() >= most || bytes >= limit.bytes {
                     break 'call;

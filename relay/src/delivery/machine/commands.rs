@@ -2,7 +2,7 @@
 
 use outbox_core::PageLimit;
 
-use super::{Chance, Command, Delivery, Now};
+use super::{Allowance, Command, Delivery, Now};
 use crate::delivery::job::Stage;
 use crate::limits;
 
@@ -37,15 +37,15 @@ impl Turns {
 
 impl Delivery {
     /// Returns the next call of the session.
-    pub fn next_command(&mut self, now: Now, chance: &Chance) -> Option<Command> {
-        self.share = chance.share;
+    pub fn next_command(&mut self, now: Now, allowance: &Allowance) -> Option<Command> {
+        self.share = allowance.share;
         let is_many = self.ledger.closed_messages >= limits::UNSETTLED_SETTLE;
         let wants_requests = !self.is_halted()
             && self.requests_at.is_some_and(|at| at <= now.at)
             && (self.pinned == 0 || self.waits_for_broker() || !self.turns.has_read);
         // Requests need the current cursor, which shows which messages are still unread.
         let is_owed = !self.ledger.is_empty() && (wants_requests || self.is_halted());
-        if self.ledger.is_urgent() || is_many || is_owed || chance.may_settle {
+        if self.ledger.is_urgent() || is_many || is_owed || allowance.may_settle {
             return Some(self.settle());
         }
         let page = self.page_limit();
@@ -54,7 +54,7 @@ impl Delivery {
             ..page
         };
         let may_page =
-            chance.may_read && (self.more || chance.may_poll) && self.has_room_for_page();
+            allowance.may_read && (self.more || allowance.may_poll) && self.has_room_for_page();
         for (index, read) in self.turns.order.into_iter().enumerate() {
             let command = match read {
                 Read::Requests if wants_requests => Command::Requests,

@@ -37,7 +37,7 @@ impl Delivery {
     }
 
     /// Applies the results that were kept, once every call has one.
-    pub(super) fn book_kept_calls(&mut self, now: Now) -> Result<(), Ended> {
+    pub(super) fn apply_kept_calls(&mut self, now: Now) -> Result<(), Ended> {
         let arrival = |call: &Call| Some(call.flight.as_ref()?.kept.as_ref()?.0);
         let calls = self
             .calls
@@ -54,7 +54,7 @@ impl Delivery {
             return Ok(());
         };
         self.link.is_quick &= has_passed(&returned);
-        self.book(call, returned, order.len() > 1, now)
+        self.apply_outcomes(call, returned, order.len() > 1, now)
     }
 }
 

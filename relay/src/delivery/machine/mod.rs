@@ -83,7 +83,7 @@ pub(super) enum Command {
 }
 
 /// What the driver allows when it asks for a [`Command`].
-pub(super) struct Chance {
+pub(super) struct Allowance {
     /// This destination's share of the relay's memory for a page.
     pub share: PageLimit,
     pub may_read: bool,

@@ -36,9 +36,9 @@ impl Delivery {
         if let Some(returned) = self.keep_if_incomplete(returned, now)
             && let Some(call) = self.end_call(returned.call)
         {
-            self.book(call, returned, false, now)?;
+            self.apply_outcomes(call, returned, false, now)?;
         }
-        self.book_kept_calls(now)
+        self.apply_kept_calls(now)
     }
 
     /// Takes a call from those in progress.
@@ -57,7 +57,7 @@ impl Delivery {
 
     /// `is_joined`: the outcomes are those of several calls, so their order in time is unknown, and
     /// a pass is no evidence against another message.
-    pub(super) fn book(
+    pub(super) fn apply_outcomes(
         &mut self,
         mut call: Call,
         mut returned: Returned,
@@ -217,7 +217,8 @@ impl Delivery {
         if let (
             [
                 Ticket {
-                    company: Some(1), ..
+                    call_size_max: Some(1),
+                    ..
                 },
             ],
             [Outcome::Untried],
@@ -230,10 +231,10 @@ impl Delivery {
             });
             return Ok(true);
         }
-        let company = Some((call.tickets.len() as u32).div_ceil(8));
+        let call_size_max = Some((call.tickets.len() as u32).div_ceil(8));
         call.tickets
             .iter_mut()
-            .for_each(|ticket| ticket.company = company);
+            .for_each(|ticket| ticket.call_size_max = call_size_max);
         Ok(false)
     }
 

@@ -121,7 +121,7 @@ impl Delivery {
         let (mut choice, mut seen) = (Choice::new(), Load::default());
         while let Some((_, id, at)) = heads.pop().filter(|_| has_room(load) && has_room(seen)) {
             let (message, ticket) = (&queue(id)[at].message, &queue(id)[at].ticket);
-            if ticket.company.is_some() || has_expired(message, now.wall) {
+            if ticket.call_size_max.is_some() || has_expired(message, now.wall) {
                 return None;
             }
             let goes = ticket.partition & busy == 0 && ticket.stage.unit() <= last_unit;

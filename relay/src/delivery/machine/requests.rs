@@ -115,7 +115,7 @@ impl Delivery {
         // could count them. Stores keep the number as a signed 32-bit integer.
         let raised = request.clamp(1, i64::from(i32::MAX)) as u32;
         let mut row = match &requested.exception {
-            None if self.is_still_to_come(requested) => return,
+            None if self.is_yet_to_be_sent(requested) => return,
             None => sent(requested),
             Some(row) => row.clone(),
         };
@@ -174,7 +174,7 @@ impl Delivery {
 
     /// Returns whether a message without a row will be sent anyway: it is unread, or a marker
     /// covers it.
-    fn is_still_to_come(&self, requested: &Requested) -> bool {
+    fn is_yet_to_be_sent(&self, requested: &Requested) -> bool {
         requested.seq > self.cursor
             || key_of(requested).is_some_and(|key| self.keys.covers(&key, requested.seq))
     }

@@ -121,13 +121,14 @@ impl Rig {
     }
 
     fn settle(&mut self) -> Settlement {
-        let chance = Chance {
+        let allowance = Allowance {
             share: PageLimit::default(),
             may_read: false,
             may_poll: false,
             may_settle: true,
         };
-        let Some(Command::Settle(settlement)) = self.machine.next_command(self.now, &chance) else {
+        let Some(Command::Settle(settlement)) = self.machine.next_command(self.now, &allowance)
+        else {
             panic!("expected a settle");
         };
         self.step(Some(Event::Settled));
@@ -198,7 +199,7 @@ fn parked_messages_are_read_although_retries_are_always_due() {
     let key = pending(1, Some("a")).key_ref().expect("a key");
     rig.machine.keys.park(&key, 1, false);
     rig.machine.requests_at = None;
-    let chance = Chance {
+    let allowance = Allowance {
         share: PageLimit::default(),
         may_read: true,
         may_poll: true,
@@ -206,7 +207,7 @@ fn parked_messages_are_read_although_retries_are_always_due() {
     };
     let next = |rig: &mut Rig| {
         rig.machine.next_due = Some(rig.now.wall);
-        rig.machine.next_command(rig.now, &chance)
+        rig.machine.next_command(rig.now, &allowance)
     };
     assert!(matches!(next(&mut rig), Some(Command::Due(..))));
     rig.due([2], 1);

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::{STORED_AFTER, age, backlog_end, events_end, is_held};
 use crate::alerts::{Alerts, Identity, StoreName, word};
-use crate::leadership::lead::{REPLACED_LOG, TOLD_BY_LEADS};
+use crate::leadership::lead::{LEADER_ALERTS, REPLACED_LOG};
 use crate::leadership::scope::Scope;
 use crate::leadership::store_relay::StoreRelay;
 use crate::leadership::undeclared::UNDECLARED;
@@ -32,7 +32,7 @@ pub(super) struct Takeover {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Judge {
     AnotherRelay,
-    Job,
+    PeriodicJob,
     Store,
     /// Nothing checks it any more.
     Nobody,
@@ -90,7 +90,7 @@ impl Takeover {
         let (mut for_jobs, mut adopted_at) = (Vec::new(), HashMap::new());
         for (id, open) in self.foreign.iter().flatten() {
             match view.judge(id, open) {
-                Judge::Job => for_jobs.push((id.clone(), store_name(open))),
+                Judge::PeriodicJob => for_jobs.push((id.clone(), store_name(open))),
                 Judge::Store => {
                     // A wake or a single run reads the alerts only after it has begun to deliver.
                     let first = if view.is_daemon {
@@ -161,7 +161,7 @@ pub(super) struct View<'a> {
     /// The state of each lead, and how many messages it has sent.
     led: BTreeMap<String, (LeadState, u64)>,
     /// This relay runs the jobs that only one relay needs to run.
-    speaks: bool,
+    is_coordinator: bool,
     is_daemon: bool,
 }
 
@@ -177,7 +177,7 @@ impl<'a> View<'a> {
             reading,
             alerts: scope.alerts.clone(),
             led: scope.health.led(),
-            speaks: !is_daemon || scope.health.speaks(),
+            is_coordinator: !is_daemon || scope.health.is_coordinator(),
             is_daemon,
         }
     }
@@ -202,11 +202,11 @@ impl<'a> View<'a> {
         let is_orphan = open.relay == options.instance || alive.all(|r| r.instance != open.relay);
         // A single run ignores some settings, so it cannot tell that a job was removed.
         let job = |is_configured: bool| match is_configured {
-            true => Judge::Job,
+            true => Judge::PeriodicJob,
             false if self.is_daemon => Judge::Nobody,
             false => Judge::AnotherRelay,
         };
-        let if_orphan = |judge| match is_orphan && self.speaks {
+        let if_orphan = |judge| match is_orphan && self.is_coordinator {
             true => judge,
             false => Judge::AnotherRelay,
         };
@@ -215,7 +215,7 @@ impl<'a> View<'a> {
         }
         // The subjects of checks and stores have a colon, and no destination's name has.
         let name = (id.subject.as_deref()).filter(|name| !name.contains(':'));
-        if let Some(name) = name.filter(|_| TOLD_BY_LEADS.contains(&id.kind)) {
+        if let Some(name) = name.filter(|_| LEADER_ALERTS.contains(&id.kind)) {
             return match self.destination(name) {
                 None if id.cause() == UNDECLARED
                     && self.relay.brokers.current().contains_key(name) =>
@@ -237,9 +237,9 @@ impl<'a> View<'a> {
             };
         }
         match id.kind {
-            _ if !self.speaks => Judge::AnotherRelay,
-            _ if id.check().is_some() => Judge::Job,
-            AlertKind::Unapplied => Judge::Job,
+            _ if !self.is_coordinator => Judge::AnotherRelay,
+            _ if id.check().is_some() => Judge::PeriodicJob,
+            AlertKind::Unapplied => Judge::PeriodicJob,
             AlertKind::Undecided => job(options.prepared.is_some()),
             AlertKind::Stopped | AlertKind::DefaultPartition if id.subject.is_none() => {
                 if_orphan(job(options.maintenance.is_some()))

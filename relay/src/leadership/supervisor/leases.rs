@@ -18,7 +18,7 @@ use crate::alerts::Identity;
 use crate::delivery::context::lease::Deadline;
 use crate::delivery::context::{Context, Progress};
 use crate::leadership::balance::{View, balance};
-use crate::leadership::lead::{Claims, LeadEnd, Leader, TOLD_BY_LEADS};
+use crate::leadership::lead::{Claims, LEADER_ALERTS, LeadEnd, Leader};
 use crate::leadership::undeclared::UNDECLARED;
 use crate::monitoring::telemetry::Meters;
 use crate::runtime::timeout::bounded_by;
@@ -71,7 +71,7 @@ impl Supervisor<'_> {
 
     /// Ends the alerts of destinations that this relay no longer leads. It resolves those that no
     /// other relay will.
-    pub(super) fn fall_silent(&mut self, board: &Board, now: Duration) {
+    pub(super) fn end_former_alerts(&mut self, board: &Board, now: Duration) {
         let rows: HashMap<_, _> = board.leases.iter().map(|l| (&l.destination, l)).collect();
         let mut reasons = HashMap::new();
         for name in (self.served.iter()).filter(|name| !self.led.contains_key(*name)) {
@@ -87,7 +87,7 @@ impl Supervisor<'_> {
             self.scope.histories.lock().remove(name);
         }
         let reason = |id: &Identity| {
-            let is_of_lead = TOLD_BY_LEADS.contains(&id.kind) && id.cause() != UNDECLARED;
+            let is_of_lead = LEADER_ALERTS.contains(&id.kind) && id.cause() != UNDECLARED;
             let name = id.subject.as_ref().filter(|_| is_of_lead)?;
             reasons.get(name).copied()
         };
@@ -134,11 +134,11 @@ impl Supervisor<'_> {
         for seen in plan.take {
             self.take(seen, sent, claims.clone());
         }
-        self.give_back(plan.orphaned);
+        self.release_leases(plan.orphaned);
     }
 
     /// Releases leases in the background. The next heartbeat shows those that are left.
-    fn give_back(&mut self, leases: Vec<Lease>) {
+    fn release_leases(&mut self, leases: Vec<Lease>) {
         let is_busy = self.releasing.as_ref().is_some_and(|t| !t.is_finished());
         if is_busy || leases.is_empty() {
             return;
@@ -177,7 +177,7 @@ impl Supervisor<'_> {
             stop: stop.child_token(),
             abandon: self.abandon.child_token(),
             control: control_seen,
-            bell: self.relay.bell.heard(),
+            wake_ups: self.relay.bell.signal(),
             budget: self.scope.budget.clone(),
             commons: self.commons.clone(),
             meters: Meters::new(&name, &self.scope.gauges),
@@ -256,7 +256,7 @@ impl Supervisor<'_> {
                 // Long enough for the others to see the free lease, and to take it as unwanted.
                 options.lease_ttl / limits::UNWANTED_DIVISOR + options.beat_interval() * 3
             }
-            LeadEnd::NeedsPerson => limits::STOPPED_RETRY,
+            LeadEnd::NeedsOperator => limits::STOPPED_RETRY,
         };
         let until = self.relay.options.clock.boot() + rest;
         self.resting.insert(name, until);

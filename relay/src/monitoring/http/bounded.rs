@@ -33,7 +33,7 @@ pub(crate) struct BoundedStream {
     stream: TcpStream,
     deadline: Pin<Box<Sleep>>,
     /// Resolves when a new connection needs its slot.
-    given_up: Pin<Box<WaitForCancellationFutureOwned>>,
+    evicted: Pin<Box<WaitForCancellationFutureOwned>>,
     _open: Arc<CancellationToken>,
     _permit: OwnedSemaphorePermit,
 }
@@ -50,7 +50,7 @@ impl BoundedListener {
 
     /// Returns a slot for a new connection, evicting the oldest if necessary. A connection whose
     /// request is waiting does no I/O and cannot notice that, so the next one is then evicted too.
-    async fn place(&mut self) -> Option<OwnedSemaphorePermit> {
+    async fn slot(&mut self) -> Option<OwnedSemaphorePermit> {
         self.open.retain(|open| open.strong_count() > 0);
         while self.room.available_permits() == 0
             && let Some(oldest) = self.open.pop_front()
@@ -73,7 +73,7 @@ impl Listener for BoundedListener {
         loop {
             match self.listener.accept().await {
                 Ok((stream, peer)) => {
-                    if let Some(permit) = self.place().await {
+                    if let Some(permit) = self.slot().await {
                         let open = Arc::new(CancellationToken::new());
                         self.open.push_back(Arc::downgrade(&open));
                         return (BoundedStream::new(stream, open, permit), peer);
@@ -101,7 +101,7 @@ impl BoundedStream {
         Self {
             stream,
             deadline: Box::pin(sleep(HTTP_STALL_MAX)),
-            given_up: Box::pin((*open).clone().cancelled_owned()),
+            evicted: Box::pin((*open).clone().cancelled_owned()),
             _open: open,
             _permit: permit,
         }
@@ -114,7 +114,7 @@ impl BoundedStream {
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<T>> {
         if polled.is_pending() {
-            if self.given_up.as_mut().poll(cx).is_ready() {
+            if self.evicted.as_mut().poll(cx).is_ready() {
                 return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
             }
             ready!(self.deadline.as_mut().poll(cx));

@@ -85,7 +85,7 @@ pub struct Tables {
     pub foreign: bool,
     pub refused_settles: u64,
     /// It has a clock of its own, as a server has.
-    pub tells_time: bool,
+    pub has_own_clock: bool,
     /// Relays that leave stay on the board.
     pub keeps_leavers: bool,
     /// Every status report of the relays.
@@ -423,7 +423,7 @@ impl Store for MemoryStore {
         Ok(Board {
             instances: instances.collect(),
             leases: leases.collect(),
-            now: tables.tells_time.then(|| self.clock.now()),
+            now: tables.has_own_clock.then(|| self.clock.now()),
         })
     }
 
