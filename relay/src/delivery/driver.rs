@@ -1,4 +1,8 @@
-//! The I/O of one destination: it runs the state machine's commands, and decides nothing else.
+//! The event loop of one destination. It makes the calls that the state machine asks for, paces the
+//! polls, and reports the status. `policy` decides on handover, read-ahead and the time of a
+//! settle.
+
+mod policy;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -10,7 +14,7 @@ use tokio::time::{Instant, sleep_until};
 use tracing::Instrument;
 
 use super::io::{execute, publish};
-use super::machine::{Allowance, Command, Delivery, Event, Notice, Now, Returned};
+use super::machine::{Command, Delivery, Event, Notice, Now, Returned};
 use super::status::BrokerCondition;
 use super::{Ended, unexpected};
 use crate::delivery::context::Context;
@@ -343,42 +347,6 @@ impl Driver {
         if !self.reported.as_ref().is_some_and(is_current) {
             self.context.report(|all| all.broker = condition.clone());
             self.reported = Some((condition, now.at));
-        }
-    }
-
-    fn asked_to_end(&self, version: i64) -> Option<Ended> {
-        let unreachable = self.machine.unreachable_since();
-        if self.context.stop.is_cancelled() {
-            Some(Ended::Stopped)
-        } else if unreachable.is_some_and(|since| self.context.broker_has_stalled(since)) {
-            Some(Ended::Stalled)
-        } else {
-            (*self.context.control.borrow() > version).then_some(Ended::Changed)
-        }
-    }
-
-    /// After a failed session no page is read ahead. If that was what failed, the pages before it
-    /// would never be settled, and each session would send them again.
-    fn may_read(&self) -> bool {
-        self.machine.is_written() || !self.context.is_failing()
-    }
-
-    fn allowance(&mut self, session: &dyn Session, now: Now, is_last: bool) -> Allowance {
-        let has_to_settle = self.machine.has_to_settle() || session.owes_a_settlement();
-        let interval = self.context.options.settle_interval;
-        if !has_to_settle {
-            self.settle_slot = None;
-        } else if self.settle_slot.is_none()
-            && self.settled_at.is_none_or(|at| now.at >= at + interval)
-        {
-            self.settle_slot = Some(self.context.commons.settle_slot());
-        }
-        let has_slot = self.settle_slot.is_some_and(|at| at <= Instant::now());
-        Allowance {
-            share: self.context.budget.page_limit(),
-            may_read: self.may_read(),
-            may_poll: self.pace.is_due(),
-            may_settle: has_to_settle && (is_last || has_slot),
         }
     }
 
