@@ -268,62 +268,77 @@ pub const STALL: Duration = Duration::from_secs(1);
 pub const STALL_LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A limit of an earlier release.
+#[doc(hidden)]
 #[deprecated(note = "the relay no longer uses it")]
 pub const PAGES_READ_AHEAD: usize = 1;
 
 /// A limit of an earlier release.
+#[doc(hidden)]
 #[deprecated(note = "the relay no longer uses it")]
 pub const JOBS_OUT_MAX: usize = 2;
 
 /// A limit of an earlier release.
+#[doc(hidden)]
 #[deprecated(note = "the relay no longer uses it")]
 pub const LINK_RATE_MIN: f64 = 2_000.0;
 
 /// A limit of an earlier release.
+#[doc(hidden)]
 #[deprecated(note = "the relay no longer uses it")]
 pub const FEW_SUSPECTS: usize = 8;
 
 /// A limit of an earlier release.
+#[doc(hidden)]
 #[deprecated(note = "the relay no longer uses it")]
 pub const SUSPECT_RETENTION: Duration = Duration::from_hours(1);
 
 /// A limit of an earlier release.
+#[doc(hidden)]
 #[deprecated(note = "the relay no longer uses it")]
 pub const BREAKER_FAILURES: usize = 16;
 
 /// A limit of an earlier release.
+#[doc(hidden)]
 #[deprecated(note = "the relay no longer uses it")]
 pub const PROBES: usize = 2;
 
 /// A limit of an earlier release.
+#[doc(hidden)]
 #[deprecated(note = "the relay no longer uses it")]
 pub const PROBE_INTERVAL: Duration = Duration::from_millis(750);
 
 /// A limit of an earlier release.
+#[doc(hidden)]
 #[deprecated(note = "the relay no longer uses it")]
 pub const ISOLATION_QUICK_CALLS: u32 = 16;
 
 /// A limit of an earlier release.
+#[doc(hidden)]
 #[deprecated(note = "the relay no longer uses it")]
 pub const SET_ASIDE_PAUSE: Duration = Duration::from_millis(250);
 
 /// A limit of an earlier release.
+#[doc(hidden)]
 #[deprecated(note = "the relay no longer uses it")]
 pub const OVERSIZE_WITNESSES: u64 = 4;
 
 /// A limit of an earlier release.
+#[doc(hidden)]
 #[deprecated(note = "the relay no longer uses it")]
 pub const OVERSIZE_EVIDENCE_AGE: Duration = Duration::from_secs(30);
 
 /// A limit of an earlier release.
+#[doc(hidden)]
 #[deprecated(note = "the relay no longer uses it")]
 pub const OVERSIZE_BYTES_MIN: usize = 512;
 
 /// A limit of an earlier release.
+#[doc(hidden)]
 #[deprecated(note = "the relay no longer uses it")]
 pub const TURNS_IN_A_ROW_MAX: u32 = 4;
 
 /// A limit of an earlier release.
+#[doc(hidden)]
 #[deprecated(note = "the relay no longer uses it")]
 pub const CARRIED_RANGES_MAX: usize = 16_384;
 
