@@ -1,7 +1,7 @@
 //! Delivers committed messages to brokers, with one loop for each destination.
 //!
 //! [`Relay`] serves one store, and [`MultiStoreRelay`] serves many. Each runs until it is stopped,
-//! or once. Stores and brokers are ports of `outbox-core`. `docs/internals/delivery.md` has the
+//! or once. Stores and brokers are ports of `outbox-core`. `relay/README.md` has the
 //! rules of delivery.
 //!
 //! # Layers

@@ -1,4 +1,4 @@
-//! Delivery of one destination. `docs/internals/delivery.md` has the rules.
+//! Delivery of one destination. `relay/README.md` has the rules.
 //!
 //! [`machine::Delivery`] decides what happens to each message. It is synchronous, and takes the
 //! time as an argument.

@@ -1,4 +1,4 @@
-//! One relay for many stores. `docs/internals/many-stores.md` has the rules.
+//! One relay for many stores. `relay/many-stores.md` has the rules.
 //!
 //! - `source`: what the caller supplies; `set`: the stores, which change while the relay runs.
 //! - `members`: which relays are alive, and which one owns a store.

@@ -2,7 +2,7 @@
 //!
 //! A seed draws a [`plan::Plan`]: messages, unhealthy targets and incidents. [`run::run`] plays it
 //! in virtual time and returns a trace. The [`oracle`] compares the trace with the guarantees.
-//! [`stores`] does the same for relays with many stores. `CONTRIBUTING.md` explains how to run more
+//! [`stores`] does the same for relays with many stores. `README.md` here explains how to run more
 //! seeds and how to replay one.
 
 mod broker;

@@ -1,7 +1,7 @@
 //! Exactly-once publishing. Each round is a transaction, with a position record that lists its
 //! messages.
 //!
-//! `docs/brokers/kafka-exactly-once.md` says why that is enough.
+//! "Exactly-once publishing" in `docs/brokers/kafka.md` explains why that is enough.
 
 mod bookmarks;
 mod journal;
