@@ -1,5 +1,5 @@
-//! Has the reader commit early for a source that delivers only a window of unacknowledged records.
-//! With the regular commits alone, it would deliver one window in each interval.
+//! Makes the reader commit early for a source that delivers only a window of unacknowledged
+//! records. With the regular commits alone, it would deliver one window in each interval.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};

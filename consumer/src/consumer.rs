@@ -24,10 +24,10 @@ use crate::shared::{Shared, SharedPacer};
 use crate::transaction::{self, Applier};
 use crate::{limits, running};
 
-/// What happens when a record fails for good: permanently, or with its attempts exhausted.
+/// What happens when a record fails permanently, or has used all its attempts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum DeadPolicy {
-    /// It is kept as a dead letter in the inbox's database, and the records behind it go on.
+    /// It is kept as a dead letter in the inbox's database, and the later records continue.
     #[default]
     Skip,
     /// The consumer ends with [`ConsumerError::Stopped`]. The record is not kept and its offset
@@ -46,7 +46,7 @@ pub struct Consumer<I: Inbox> {
     name: String,
     handlers: Vec<(String, Handler<I::Tx>)>,
     options: Options,
-    /// Records that wait in front of one worker: less in tests alone.
+    /// The capacity of each worker's buffer, in records. Only tests lower it.
     queue: usize,
     health: Health,
     attempt_timeout: Duration,
@@ -85,19 +85,19 @@ impl<I: Inbox> Consumer<I> {
         Self::new(Arc::new(InboxSource::default()), inbox)
     }
 
-    /// Its name: under it offsets are committed, and ids are accepted in the inbox. Two consumers
-    /// of one name on one database share the work of applying each message once; different
-    /// effects need different names. 1 to 63 bytes of `[a-z0-9_-]`; required.
+    /// The name under which offsets are committed and ids are stored in the inbox. Two consumers of
+    /// one name on one database share the work of applying each message once; different effects
+    /// need different names. 1 to 63 bytes of `[a-z0-9_-]`; required.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = name.into();
         self
     }
 
-    /// Applies records of the topics that `pattern` covers (`orders`, `shop.*`) with
-    /// `handler`. Where several patterns cover a topic, the first one added wins.
+    /// Applies records of the topics that `pattern` covers (`orders`, `shop.*`) with `handler`.
+    /// Where several patterns cover a topic, the first one added wins.
     ///
-    /// The handler writes through the [`HandlerTx`], and only through it is its effect made
-    /// exactly once; what it does elsewhere (a mail, a call) is done at least once.
+    /// The handler's writes through the [`HandlerTx`] happen exactly once. Any other effect, such
+    /// as an email or an API call, happens at least once.
     pub fn on<F, Fut>(mut self, pattern: &str, handler: F) -> Self
     where
         F: Fn(Arc<Record>, HandlerTx<I::Tx>) -> Fut + Send + Sync + 'static,
@@ -113,10 +113,10 @@ impl<I: Inbox> Consumer<I> {
         self.on(pattern, move |record, tx| handlers.call(record, tx))
     }
 
-    /// As [`Consumer::on`], with all records of a transaction at once (those not applied before,
-    /// in order, at least one): for handlers that write many rows with one statement.
+    /// As [`Consumer::on`], with all records of a transaction at once (those not applied before, in
+    /// order, at least one): for handlers that write many rows with one statement.
     ///
-    /// When the handler fails, the batch is split until the failing record stands alone.
+    /// When the handler fails, the batch is split until the failing record is alone.
     pub fn on_batch<F, Fut>(mut self, pattern: &str, handler: F) -> Self
     where
         F: Fn(Vec<Arc<Record>>, HandlerTx<I::Tx>) -> Fut + Send + Sync + 'static,
@@ -149,7 +149,7 @@ impl<I: Inbox> Consumer<I> {
         self.batch(records)
     }
 
-    /// Makes queues so short that workers fall behind all the time.
+    /// Shortens the workers' buffers, so that workers fall behind all the time.
     #[cfg(test)]
     pub(crate) fn queue(mut self, records: usize) -> Self {
         self.queue = records;
@@ -256,22 +256,22 @@ impl<I: Inbox> Consumer<I> {
         self.attempt_timeout(limit)
     }
 
-    /// How long one call of a handler may take; then it is dropped and counts as failed.
-    /// Default 60 s. Longer than 90 s makes a second instance of the consumer that waits for the
-    /// same record believe that its inbox is away.
+    /// How long one call of a handler may take; then it is dropped and counts as failed. Default 60
+    /// s. Longer than 90 s makes a second instance of the consumer that waits for the same record
+    /// treat its inbox as unavailable.
     pub fn attempt_timeout(mut self, limit: Duration) -> Self {
         self.attempt_timeout = limit;
         self
     }
 
-    /// Applies at most so many records a second, all workers together, for the sake of what handlers
-    /// call. The others wait in the source. Default: as many as go.
+    /// Limits the records per second of all workers together, to protect the services that handlers
+    /// call. The other records wait in the source. Default: no limit.
     pub fn rate(mut self, rate: Rate) -> Self {
         self.rate = Some(rate);
         self
     }
 
-    /// Sends alerts about dead letters, outages and lost records there. May be called again to
+    /// Sends alerts about dead letters, outages and lost records to `sink`. May be called again to
     /// add another sink.
     pub fn alerts(mut self, sink: Arc<dyn AlertSink>) -> Self {
         self.alerts.push(sink);
@@ -317,7 +317,7 @@ impl<I: Inbox> Consumer<I> {
         let mut notifier = JoinSet::new();
         notifier.spawn(notifying);
         let result = running::run(shared, self.source, self.queue, shutdown.child_token()).await;
-        // The senders are gone by now, so that the task ends once it has sent what waits.
+        // All senders are dropped by now, so the task ends after it has sent the pending alerts.
         let _ = timeout(limits::STOP_NOTICES_MAX, notifier.join_next()).await;
         result
     }

@@ -23,7 +23,7 @@ pub enum ConsumerError {
         /// The longest name.
         limit: usize,
     },
-    /// A topic pattern given to `on` is not one. Nothing was read.
+    /// A topic pattern given to `on` is invalid. Nothing was read.
     #[error("start consumer {consumer:?}: .on({pattern:?}): {source}")]
     Pattern {
         /// The consumer.
@@ -53,8 +53,8 @@ pub enum ConsumerError {
         /// The largest allowed.
         limit: usize,
     },
-    /// A record failed for good under [`crate::DeadPolicy::Stop`]. Nothing of it was kept, and its
-    /// offset was not committed: the next run starts with it.
+    /// A record failed permanently under [`crate::DeadPolicy::Stop`]. Nothing of it was kept, and
+    /// its offset was not committed: the next run starts with it.
     #[error(
         "apply {topic} partition {partition} offset {offset} (id {id}) in consumer {consumer:?} \
          after {attempts} attempts (stopping because of DeadPolicy::Stop): {error}",
@@ -63,15 +63,15 @@ pub enum ConsumerError {
     Stopped {
         /// The consumer.
         consumer: String,
-        /// Where the record lies.
+        /// The record's partition.
         of: TopicPartition,
-        /// At which offset.
+        /// Its offset.
         offset: i64,
         /// Its id.
         id: Uuid,
         /// Failed attempts.
         attempts: u32,
-        /// What the handler said last.
+        /// The handler's last error.
         error: String,
     },
     /// A worker panicked outside a handler (panics in a handler count as failed attempts): a bug.
@@ -79,7 +79,7 @@ pub enum ConsumerError {
     Worker {
         /// The consumer.
         consumer: String,
-        /// What the runtime says.
+        /// Tokio's description of the panic.
         text: String,
     },
     /// The inbox's schema is missing, or the login lacks a privilege.

@@ -2,7 +2,7 @@
 
 use chrono::{DateTime, Utc};
 
-/// How often something has failed since it last went well, and since when.
+/// The number of failures since the last success, and when they began.
 #[derive(Debug, Default)]
 pub(crate) struct Failures {
     count: u32,
@@ -10,14 +10,14 @@ pub(crate) struct Failures {
 }
 
 impl Failures {
-    /// There is another one. Answers how many that makes.
+    /// Records a failure, and returns the new count.
     pub(crate) fn add(&mut self) -> u32 {
         self.since.get_or_insert_with(Utc::now);
         self.count = self.count.saturating_add(1);
         self.count
     }
 
-    /// It went well. Answers whether it had not before.
+    /// Records a success, and returns whether failures preceded it.
     pub(crate) fn end(&mut self) -> bool {
         std::mem::take(self).count > 0
     }
@@ -27,7 +27,7 @@ impl Failures {
         self.count >= 2
     }
 
-    /// When the first of them was; `None`: it goes well.
+    /// Returns the time of the first failure, or `None` after a success.
     pub(crate) fn since(&self) -> Option<DateTime<Utc>> {
         self.since
     }

@@ -1,10 +1,10 @@
-//! What a handler is given, and what it may answer.
+//! A handler's arguments and result.
 //!
 //! A handler is any `Fn(Arc<Record>, HandlerTx<Tx>) -> impl Future<Output = Result<(),
-//! HandlerError>> + Send`, so that a plain closure with an `async move` block will do. It owns
-//! its [`HandlerTx`], which hands the transaction back to the worker when it is dropped: there is
-//! no lifetime in the signature, no boxing at the call site, and the compiler's messages about a
-//! wrong handler are short.
+//! HandlerError>> + Send`, so that a plain closure with an `async move` block will do. It owns its
+//! [`HandlerTx`], which hands the transaction back to the worker when it is dropped: there is no
+//! lifetime in the signature, no boxing at the call site, and the compiler's messages about a wrong
+//! handler are short.
 
 use std::any::Any;
 use std::future::{Future, poll_fn};
@@ -50,7 +50,7 @@ pub(crate) enum Handler<Tx> {
 /// Runs a handler; a panic in it is a failed attempt, not the end of the worker.
 pub(crate) async fn guarded(start: impl FnOnce() -> Applying) -> Result<(), HandlerError> {
     // The handler's captures are shared with later calls after a panic, as they would be across
-    // threads: std's locks are poisoned then, and say so.
+    // threads: std's locks then report that they are poisoned.
     let mut applying = catch_unwind(AssertUnwindSafe(start)).map_err(panicked)?;
     poll_fn(|cx| {
         let polled = catch_unwind(AssertUnwindSafe(|| applying.as_mut().poll(cx)));

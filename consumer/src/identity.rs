@@ -4,10 +4,11 @@ use outbox_core::Record;
 use uuid::Uuid;
 
 /// The id under which `record` is accepted: its message's id, or, for a record that did not come
-/// from an outbox, the one of its place ([`TopicPartition::record_id`](outbox_core::TopicPartition::record_id)).
+/// from an outbox, an id derived from its position
+/// ([`TopicPartition::record_id`](outbox_core::TopicPartition::record_id)).
 ///
-/// The nil UUID counts as no id. A derived id detects a record that is delivered again from the same
-/// position, but not one that its producer appended twice.
+/// The nil UUID counts as no id. A derived id detects a record that is delivered again from the
+/// same position, but not one that its producer appended twice.
 pub fn record_id(record: &Record) -> Uuid {
     let derived = || record.partition.record_id(record.offset);
     record.id.filter(|id| !id.is_nil()).unwrap_or_else(derived)

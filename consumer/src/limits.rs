@@ -2,24 +2,24 @@
 
 use std::time::Duration;
 
-/// Workers unless said otherwise. Each holds at most one connection of the inbox's pool.
+/// The default number of workers. Each holds at most one connection of the inbox's pool.
 pub const WORKERS: usize = 4;
 
-/// Most workers. Behind each stands a queue of up to [`QUEUE_BYTES_MAX`].
+/// The maximum number of workers. Each has a buffer of up to [`QUEUE_BYTES_MAX`].
 pub const WORKERS_MAX: usize = 256;
 
-/// Most records applied in one transaction, unless said otherwise. A larger batch saves commits,
-/// and costs more work done twice when one of its records fails.
+/// The default for the most records in one transaction. A larger batch saves commits, and costs
+/// more work done twice when one of its records fails.
 pub const BATCH_RECORDS: usize = 256;
 
 /// Largest value of the batch setting: a transaction of more rows holds its locks for long.
 pub const BATCH_RECORDS_MAX: usize = 10_000;
 
-/// Records that wait in front of one worker.
+/// The capacity of one worker's buffer, in records.
 pub const QUEUE_RECORDS_MAX: usize = 2_048;
 
-/// Bytes that wait in front of one worker (8 MiB); one record always fits. A worker holds as much
-/// again in the batch it works on.
+/// The capacity of one worker's buffer, in bytes (8 MiB). One record always fits. A worker holds as
+/// much again in the batch it works on.
 pub const QUEUE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Bytes asked of the source in one call (1 MiB).
@@ -29,32 +29,32 @@ pub const FETCH_BYTES: usize = 1024 * 1024;
 /// read again after a crash, and skipped.
 pub const COMMIT_INTERVAL: Duration = Duration::from_millis(200);
 
-/// How often a process says how far it is. `outbox status` and relays take one for gone that has not for three times as
-/// long.
+/// How often a process reports its progress. `outbox status` and relays consider a process gone
+/// after three intervals without a report.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How long the source may take to say what waits: reading waits for it.
+/// The timeout for the source's count of its backlog. Reading pauses during that call.
 pub const BACKLOG_MAX: Duration = Duration::from_secs(1);
 
 /// How often the source is asked for new topics and partitions.
 pub const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The same when the source has just said that something changed.
+/// The same when the source has just signalled that something changed.
 pub const REFRESH_INTERVAL_MIN: Duration = Duration::from_millis(20);
 
-/// Longest sleep of an idle reader: a source that forgets to say that something changed delays
-/// records by this much.
+/// The longest sleep of an idle reader. If a source fails to signal a change, records are delayed
+/// by this long.
 pub const IDLE_POLL: Duration = Duration::from_millis(500);
 
-/// A worker that has more to apply keeps its connection for so long, which saves round trips; then others that wait for the
-/// inbox' pool have their turn.
+/// How long a worker with more records keeps its connection, which saves round trips. It then
+/// returns the connection, so that other users of the inbox's pool get a turn.
 pub const CONNECTION_KEPT_MAX: Duration = Duration::from_millis(50);
 
-/// How long one call of a handler may take, unless said otherwise; then it counts as failed.
+/// The default timeout of one call of a handler. A timeout counts as a failed attempt.
 pub const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long the inbox may take to begin, accept or commit; then it counts as away. It covers the
-/// wait for a concurrent transaction that accepts the same id.
+/// How long the inbox may take to begin, accept or commit; then it counts as unavailable. It covers
+/// the wait for a concurrent transaction that accepts the same id.
 pub const INBOX_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// How long a probe may take. After that, the database counts as unavailable.
@@ -72,10 +72,10 @@ pub const STOP_COMMIT_MAX: Duration = Duration::from_secs(2);
 /// How long a graceful stop may take to hand partitions over to other processes.
 pub const STOP_CLOSE_MAX: Duration = Duration::from_secs(1);
 
-/// How long a graceful stop may take to hand out the last alerts.
+/// How long a graceful stop may take to send the last alerts.
 pub const STOP_NOTICES_MAX: Duration = Duration::from_secs(1);
 
-/// At most one dead-letter alert in this time: it says how many it stands for.
+/// The minimum time between two dead-letter alerts. Each alert has the number of its dead letters.
 pub const ALERT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// How long an alert sink may take; then the alert is logged and dropped.

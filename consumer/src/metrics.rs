@@ -17,7 +17,7 @@ pub const POSTPONED: &str = "outbox_consumer_postponed_total";
 pub const TRANSACTIONS: &str = "outbox_consumer_transactions_total";
 /// Batches that were rolled back because one of their records failed, and are split up.
 pub const BATCHES_SPLIT: &str = "outbox_consumer_batches_split_total";
-/// Times the inbox could not be used; no attempt was burnt.
+/// Times the inbox could not be used; no retry attempt was used.
 pub const INBOX_OUTAGES: &str = "outbox_consumer_inbox_outages_total";
 /// Times the source could not be read, or did not take offsets.
 pub const SOURCE_ERRORS: &str = "outbox_consumer_source_errors_total";

@@ -1,4 +1,4 @@
-//! What an operator is told: dead letters, grouped; outages, once each.
+//! Sends alerts. Dead letters are grouped, and each outage is reported once.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,23 +16,23 @@ use crate::limits;
 pub(crate) enum Notice {
     /// A record became a dead letter, or stopped the consumer.
     Dead(String),
-    /// A part, named first, cannot be used.
+    /// A component is unavailable. The fields are its name and the alert's text.
     Outage(String, String),
-    /// The part can be used again.
+    /// The component is available again.
     Recovered(String),
-    /// Records are gone from the source, or a partition cannot be read for good.
+    /// Records are gone from the source, or a partition is permanently unreadable.
     Stopped(String),
 }
 
-/// The consumer's end. Never waits: when the sinks are slow, notices are logged only.
+/// The sender of notices. It never waits: if the sinks are slow, it drops the notice and logs that.
 #[derive(Clone)]
 pub(crate) struct Notices {
-    sender: Option<mpsc::Sender<(Teller, Notice)>>,
-    teller: Teller,
+    sender: Option<mpsc::Sender<(TaskId, Notice)>>,
+    task_id: TaskId,
 }
 
 /// The sender of a notice: a task, by its number, or the reader.
-type Teller = Option<usize>;
+type TaskId = Option<usize>;
 
 impl Notices {
     /// The sender, and the task that serves it: it ends when every sender is dropped.
@@ -45,11 +45,11 @@ impl Notices {
         let task = Task {
             consumer: consumer.to_owned(),
             sinks,
-            out: BTreeMap::new(),
+            unavailable: BTreeMap::new(),
             dead: Group::default(),
         };
-        let teller = None;
-        (Self { sender, teller }, task.run(notices))
+        let task_id = None;
+        (Self { sender, task_id }, task.run(notices))
     }
 
     /// Returns a sender for one task. An outage ends when every task that reported it has recovered.
@@ -57,13 +57,13 @@ impl Notices {
         static TASKS: AtomicUsize = AtomicUsize::new(0);
         Self {
             sender: self.sender.clone(),
-            teller: Some(TASKS.fetch_add(1, Ordering::Relaxed)),
+            task_id: Some(TASKS.fetch_add(1, Ordering::Relaxed)),
         }
     }
 
     pub(crate) fn send(&self, notice: Notice) {
         let Some(sender) = &self.sender else { return };
-        if let Err(error) = sender.try_send((self.teller, notice)) {
+        if let Err(error) = sender.try_send((self.task_id, notice)) {
             tracing::warn!(%error, "alert dropped: the alert sinks are too slow");
         }
     }
@@ -72,8 +72,8 @@ impl Notices {
 struct Task {
     consumer: String,
     sinks: Vec<Arc<dyn AlertSink>>,
-    /// The parts that cannot be used, and by whom, with the text of the alert.
-    out: BTreeMap<(String, Teller), String>,
+    /// The alert's text for each unavailable component and each task that has reported it.
+    unavailable: BTreeMap<(String, TaskId), String>,
     dead: Group,
 }
 
@@ -87,14 +87,14 @@ struct Group {
 }
 
 impl Task {
-    async fn run(mut self, mut notices: mpsc::Receiver<(Teller, Notice)>) {
+    async fn run(mut self, mut notices: mpsc::Receiver<(TaskId, Notice)>) {
         loop {
             let wake = (self.dead.count > 0)
                 .then_some(self.dead.quiet_until)
                 .flatten();
             tokio::select! {
                 notice = notices.recv() => match notice {
-                    Some((teller, notice)) => self.take(teller, notice).await,
+                    Some((task_id, notice)) => self.take(task_id, notice).await,
                     None => break,
                 },
                 // Nothing is lost when this arm is dropped: the group keeps its count.
@@ -105,52 +105,58 @@ impl Task {
                 .quiet_until
                 .is_none_or(|until| until <= Instant::now())
             {
-                self.tell_dead().await;
+                self.send_dead().await;
             }
         }
-        self.tell_dead().await;
+        self.send_dead().await;
     }
 
-    fn is_out(&self, part: &str) -> bool {
-        self.out.keys().any(|(out, _)| out == part)
+    fn is_unavailable(&self, part: &str) -> bool {
+        self.unavailable
+            .keys()
+            .any(|(unavailable, _)| unavailable == part)
     }
 
-    async fn take(&mut self, teller: Teller, notice: Notice) {
+    async fn take(&mut self, task_id: TaskId, notice: Notice) {
         match notice {
             Notice::Dead(text) => {
                 self.dead.count += 1;
                 self.dead.last = text;
             }
             Notice::Outage(part, text) => {
-                let is_known = self.is_out(&part);
-                self.out.insert((part.clone(), teller), text.clone());
+                let is_known = self.is_unavailable(&part);
+                self.unavailable
+                    .insert((part.clone(), task_id), text.clone());
                 if !is_known {
-                    self.tell_outage(&part, AlertState::Firing, text).await;
+                    self.send_outage(&part, AlertState::Firing, text).await;
                 }
             }
             Notice::Recovered(part) => {
-                let out = (part, teller);
-                if self.out.remove(&out).is_some() && !self.is_out(&out.0) {
+                let unavailable = (part, task_id);
+                if self.unavailable.remove(&unavailable).is_some()
+                    && !self.is_unavailable(&unavailable.0)
+                {
                     let text = format!(
                         "consumer {:?} has resumed: {} is available again",
-                        self.consumer, out.0
+                        self.consumer, unavailable.0
                     );
-                    self.tell_outage(&out.0, AlertState::Resolved, text).await;
+                    self.send_outage(&unavailable.0, AlertState::Resolved, text)
+                        .await;
                     // A sink that ignores causes must not take this for the end of all.
-                    if let Some(((part, _), text)) = self.out.first_key_value() {
+                    if let Some(((part, _), text)) = self.unavailable.first_key_value() {
                         let text = format!("still firing: {text}");
-                        self.tell_outage(part, AlertState::Firing, text).await;
+                        self.send_outage(part, AlertState::Firing, text).await;
                     }
                 }
             }
             Notice::Stopped(text) => {
-                self.tell((AlertKind::Stopped, None), AlertState::Firing, text, 1)
+                self.send((AlertKind::Stopped, None), AlertState::Firing, text, 1)
                     .await;
             }
         }
     }
 
-    async fn tell_dead(&mut self) {
+    async fn send_dead(&mut self) {
         let group = std::mem::take(&mut self.dead);
         if group.count == 0 {
             self.dead.quiet_until = group.quiet_until;
@@ -164,7 +170,7 @@ impl Task {
                 self.consumer, group.last
             ),
         };
-        self.tell(
+        self.send(
             (AlertKind::Dead, None),
             AlertState::Firing,
             text,
@@ -174,12 +180,12 @@ impl Task {
     }
 
     /// The part is the alert's cause.
-    async fn tell_outage(&self, part: &str, state: AlertState, text: String) {
-        self.tell((AlertKind::Outage, Some(part)), state, text, 1)
+    async fn send_outage(&self, part: &str, state: AlertState, text: String) {
+        self.send((AlertKind::Outage, Some(part)), state, text, 1)
             .await;
     }
 
-    async fn tell(
+    async fn send(
         &self,
         (kind, cause): (AlertKind, Option<&str>),
         state: AlertState,

@@ -51,7 +51,7 @@ impl Options {
         }
     }
 
-    /// `has_contract` says whether the inbox has the contract's functions.
+    /// `has_contract` is whether the inbox has the contract's functions.
     pub(crate) fn check(&self, consumer: &str, has_contract: bool) -> Result<(), ConsumerError> {
         let millis = |time: Duration| usize::try_from(time.as_millis()).unwrap_or(usize::MAX);
         let bounds = [

@@ -15,7 +15,7 @@ use crate::shared::{End, Shared};
 /// What the inbox is called in alerts.
 pub(crate) const INBOX: &str = "the inbox";
 /// The subject of [`HandlerError::outage`](crate::HandlerError::outage).
-pub(crate) const ELSEWHERE: &str = "a dependency of the handler";
+pub(crate) const DEPENDENCY: &str = "a dependency of the handler";
 
 /// The outages that one task is waiting for.
 pub(crate) struct Outages<I: Inbox> {
@@ -64,7 +64,7 @@ impl<I: Inbox> Outages<I> {
 
     pub(crate) fn end_all(&mut self) {
         self.end(INBOX);
-        self.end(ELSEWHERE);
+        self.end(DEPENDENCY);
     }
 
     /// Records that `part` works.
@@ -94,17 +94,17 @@ pub(crate) fn outage_pause(failures: u32) -> Duration {
         max_attempts: None,
         ..RetryPolicy::default()
     };
-    policy.jittered(failures, &mut chance())
+    policy.jittered(failures, &mut jitter_rng())
 }
 
 /// The source of jitter.
 #[cfg(not(test))]
-pub(crate) fn chance() -> impl rand::Rng {
+pub(crate) fn jitter_rng() -> impl rand::Rng {
     rand::rng()
 }
 
 /// The same in every run, so that a test's seed repeats all of it.
 #[cfg(test)]
-pub(crate) fn chance() -> impl rand::Rng {
+pub(crate) fn jitter_rng() -> impl rand::Rng {
     <rand::rngs::StdRng as rand::SeedableRng>::seed_from_u64(1)
 }

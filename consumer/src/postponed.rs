@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use crate::handler::HandlerError;
 use crate::notices::{Notice, Notices};
-use crate::outages::ELSEWHERE;
+use crate::outages::DEPENDENCY;
 
 /// The least time between two warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
@@ -74,7 +74,7 @@ impl Unavailable {
             tracing::warn!(
                 consumer = self.consumer,
                 error,
-                "{ELSEWHERE} is unavailable; its messages wait and use no attempt"
+                "{DEPENDENCY} is unavailable; its messages wait and use no attempt"
             );
         }
     }
@@ -86,10 +86,10 @@ impl Unavailable {
         state.last = Some((id, Instant::now()));
         if state.errors == 2 {
             let text = format!(
-                "consumer {:?} is waiting for {ELSEWHERE}: {error}",
+                "consumer {:?} is waiting for {DEPENDENCY}: {error}",
                 self.consumer
             );
-            notices.send(Notice::Outage(ELSEWHERE.to_owned(), text));
+            notices.send(Notice::Outage(DEPENDENCY.to_owned(), text));
         }
     }
 
@@ -106,7 +106,7 @@ impl Unavailable {
         let mut state = self.state();
         let ended = state.last.take_if(|(id, at)| has_ended(*id, *at));
         if ended.is_some() && std::mem::take(&mut state.errors) >= 2 {
-            notices.send(Notice::Recovered(ELSEWHERE.to_owned()));
+            notices.send(Notice::Recovered(DEPENDENCY.to_owned()));
         }
     }
 }

@@ -2,22 +2,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::reading::Passed;
+use crate::reading::Covered;
 
-/// What became of one partition's records.
+/// The state of one partition's records.
 ///
-/// Three things hold the committable offset down: records that are with a worker, the place up to
-/// which the partition was handed out, and, for a worker whose queue was full while it waited for
-/// a retry, the place from which its records were left out. Memory is bounded by the queues.
+/// The committable offset is the lowest of three: the first record that is with a worker, the
+/// position up to which the partition was dispatched, and the first record that was left out for a
+/// worker whose buffer was full while it waited for a retry. The buffers bound the memory.
 ///
-/// The two places move by evidence alone ([`Passed`]), and only where it joins on to what is known.
+/// The last two advance only over a [`Covered`] range that adjoins them.
 #[derive(Debug)]
 pub(crate) struct Progress {
     /// Every record below was handed out, or left out for a worker that is behind.
     position: i64,
     /// Handed out and not finished.
     in_flight: BTreeSet<i64>,
-    /// Finished, and not told to the source by an offset or one by one.
+    /// Finished, but not yet reported to the source, by a commit or individually.
     finished: Vec<i64>,
     /// The first offset that was left out, by worker.
     behind: BTreeMap<usize, i64>,
@@ -31,13 +31,13 @@ impl Progress {
     pub(crate) fn new(start: i64) -> Self {
         Self {
             committed: Some(start),
-            ..Self::anew(start)
+            ..Self::recreated(start)
         }
     }
 
-    /// The partition's records are others than before, from `first` on: what was committed for it
-    /// means nothing any more.
-    pub(crate) fn anew(first: i64) -> Self {
+    /// For a partition that was recreated or restored, and starts at `first`. Its committed offset
+    /// is no longer valid.
+    pub(crate) fn recreated(first: i64) -> Self {
         Self {
             position: first,
             in_flight: BTreeSet::new(),
@@ -48,35 +48,35 @@ impl Progress {
     }
 
     /// Hands out a record, the next one of the main pass.
-    pub(crate) fn start(&mut self, passed: Passed) {
-        self.in_flight.insert(passed.record());
-        passed.advance(&mut self.position);
+    pub(crate) fn start(&mut self, covered: Covered) {
+        self.in_flight.insert(covered.record());
+        covered.advance(&mut self.position);
     }
 
     /// Leaves a record out for `worker`, which is behind or falls behind now.
-    pub(crate) fn leave_out(&mut self, worker: usize, passed: Passed) {
-        self.behind.entry(worker).or_insert(passed.record());
-        passed.advance(&mut self.position);
+    pub(crate) fn leave_out(&mut self, worker: usize, covered: Covered) {
+        self.behind.entry(worker).or_insert(covered.record());
+        covered.advance(&mut self.position);
     }
 
-    /// The main pass goes on over a place without records.
-    pub(crate) fn pass(&mut self, passed: Passed) {
-        passed.advance(&mut self.position);
+    /// Advances the main pass over offsets without records.
+    pub(crate) fn pass(&mut self, covered: Covered) {
+        covered.advance(&mut self.position);
     }
 
     /// Hands out a record that had been left out for `worker`.
-    pub(crate) fn start_late(&mut self, worker: usize, passed: Passed) {
-        self.in_flight.insert(passed.record());
-        self.pass_late(worker, passed);
+    pub(crate) fn start_late(&mut self, worker: usize, covered: Covered) {
+        self.in_flight.insert(covered.record());
+        self.pass_late(worker, covered);
     }
 
-    /// `worker` goes on over records of others, or a place without any. At the position of the main
-    /// pass it is no longer behind.
-    pub(crate) fn pass_late(&mut self, worker: usize, passed: Passed) {
+    /// Advances `worker` over other workers' records, or offsets without records. It has caught up
+    /// when it reaches the main pass.
+    pub(crate) fn pass_late(&mut self, worker: usize, covered: Covered) {
         let Some(behind) = self.behind.get_mut(&worker) else {
             return;
         };
-        passed.advance(behind);
+        covered.advance(behind);
         if *behind >= self.position {
             self.behind.remove(&worker);
         }
@@ -88,15 +88,16 @@ impl Progress {
         self.finished.push(offset);
     }
 
-    /// Records that are finished behind one that is not, as far as the source was not told.
+    /// Returns the finished records after an unfinished one that are not yet reported to the
+    /// source.
     pub(crate) fn finished_ahead(&mut self) -> Vec<i64> {
         let next = self.next();
         self.finished.retain(|&offset| offset >= next);
         self.finished.clone()
     }
 
-    /// The source was told of the first `count` of them.
-    pub(crate) fn told_ahead(&mut self, count: usize) {
+    /// Marks the first `count` of them as reported.
+    pub(crate) fn mark_reported(&mut self, count: usize) {
         self.finished.drain(..count);
     }
 
@@ -105,7 +106,7 @@ impl Progress {
         self.behind.get(&worker).copied()
     }
 
-    /// Where the main pass stands.
+    /// Returns the next offset of the main pass.
     pub(crate) fn position(&self) -> i64 {
         self.position
     }
@@ -148,11 +149,11 @@ mod tests {
 
     #[derive(Clone, Debug)]
     enum Step {
-        /// The main pass goes on by one record; the source may have holes before it.
+        /// The main pass advances by one record; the source may have holes before it.
         Read { hole: i64, stalled: bool },
         /// One of the records in flight ends.
         Finish(prop::sample::Index),
-        /// One worker looks at so many of the offsets it was left out of.
+        /// One worker reads this many of the records that were left out for it.
         CatchUp { worker: usize, records: usize },
         /// The offsets are committed.
         Commit,
@@ -192,12 +193,12 @@ mod tests {
             Step::Read { hole, stalled } => {
                 let offset = progress.position() + hole;
                 let worker = offset as usize % WORKERS;
-                let passed = Passed::of_test(progress.position(), offset + 1);
+                let covered = Covered::of_test(progress.position(), offset + 1);
                 let state = if stalled || progress.behind(worker).is_some() {
-                    progress.leave_out(worker, passed);
+                    progress.leave_out(worker, covered);
                     State::LeftOut
                 } else {
-                    progress.start(passed);
+                    progress.start(covered);
                     State::InFlight
                 };
                 model.records.insert(offset, (worker, state));
@@ -225,13 +226,13 @@ mod tests {
         };
         let mut at = from;
         for (&offset, entry) in model.records.range_mut(from..).take(records) {
-            let passed = Passed::of_test(at, offset + 1);
+            let covered = Covered::of_test(at, offset + 1);
             if entry.0 == worker {
                 assert!(entry.1 == State::LeftOut);
-                progress.start_late(worker, passed);
+                progress.start_late(worker, covered);
                 entry.1 = State::InFlight;
             } else {
-                progress.pass_late(worker, passed);
+                progress.pass_late(worker, covered);
             }
             at = offset + 1;
         }
@@ -282,7 +283,7 @@ mod tests {
     fn the_lowest_unfinished_offset_holds_the_commit() {
         let mut progress = Progress::new(10);
         for offset in 10..14 {
-            progress.start(Passed::of_test(offset, offset + 1));
+            progress.start(Covered::of_test(offset, offset + 1));
         }
         for offset in [13, 11, 12] {
             progress.finish(offset);
@@ -296,14 +297,14 @@ mod tests {
     fn what_is_finished_behind_an_unfinished_record_is_told_once() {
         let mut progress = Progress::new(0);
         for offset in 0..5 {
-            progress.start(Passed::of_test(offset, offset + 1));
+            progress.start(Covered::of_test(offset, offset + 1));
         }
         for offset in [0, 3, 2] {
             progress.finish(offset);
         }
         assert_eq!(progress.finished_ahead(), [3, 2]);
         progress.finish(4);
-        progress.told_ahead(2);
+        progress.mark_reported(2);
         assert_eq!(progress.finished_ahead(), [4]);
         progress.finish(1);
         assert_eq!(progress.finished_ahead(), [0; 0], "the offset tells all");
@@ -311,7 +312,7 @@ mod tests {
 
     #[test]
     fn a_partition_made_anew_has_its_first_offset_committed_though_nothing_was_read() {
-        let mut progress = Progress::anew(0);
+        let mut progress = Progress::recreated(0);
         assert_eq!(progress.uncommitted(), Some(0));
         progress.committed(0);
         assert_eq!(progress.uncommitted(), None);

@@ -1,4 +1,4 @@
-//! The bounded queue in front of each worker.
+//! The bounded buffer between the reader and each worker.
 
 use std::collections::hash_map::DefaultHasher;
 use std::hash::{Hash, Hasher};
@@ -45,7 +45,7 @@ impl SharedProgress {
 }
 
 /// Which of `workers` applies `record`: records of one key share a worker, whatever their topic;
-/// records without a key are spread evenly. The same record always gets the same answer.
+/// records without a key are spread evenly. The same record always gets the same worker.
 pub(crate) fn worker_of(record: &Record, workers: usize) -> usize {
     match &record.key {
         Some(key) => {
@@ -57,43 +57,44 @@ pub(crate) fn worker_of(record: &Record, workers: usize) -> usize {
     }
 }
 
-/// A new queue of so many records; `room` is told whenever the reader may be able to go on.
-pub(crate) fn queue(records: usize, room: Arc<Notify>) -> (QueueSender, QueueReceiver) {
+/// Creates a buffer for `records` records. `room` is notified when the reader may be able to
+/// continue.
+pub(crate) fn queue(records: usize, room: Arc<Notify>) -> (BufferSender, BufferReceiver) {
     let (sender, receiver) = mpsc::channel(records);
     let state = Arc::new(State {
         bytes: AtomicUsize::new(0),
         stalled: AtomicBool::new(false),
-        in_hand: AtomicI64::new(NEVER),
+        batch_time: AtomicI64::new(UNUSED),
         room,
     });
-    let sender = QueueSender {
+    let sender = BufferSender {
         sender,
         state: state.clone(),
     };
-    (sender, QueueReceiver { receiver, state })
+    (sender, BufferReceiver { receiver, state })
 }
 
-/// A worker has no record in hand: no time is so late.
-const NOTHING: i64 = i64::MAX;
-/// It has never had one: no time is so early.
-const NEVER: i64 = i64::MIN;
+/// The worker is idle. This is outside the range of valid timestamps.
+const IDLE: i64 = i64::MAX;
+/// The worker has never had a record. This is outside that range too.
+const UNUSED: i64 = i64::MIN;
 
 struct State {
     bytes: AtomicUsize,
     stalled: AtomicBool,
-    /// When the first of the records was enqueued that the worker has in hand, in milliseconds since 1970.
-    in_hand: AtomicI64,
+    /// The enqueue time of the first record of the worker's batch, in milliseconds since 1970.
+    batch_time: AtomicI64,
     room: Arc<Notify>,
 }
 
 /// The reader's end.
-pub(crate) struct QueueSender {
+pub(crate) struct BufferSender {
     sender: mpsc::Sender<Item>,
     state: Arc<State>,
 }
 
-impl QueueSender {
-    /// Whether one more record fits. Only the reader adds, so that the answer holds until it does.
+impl BufferSender {
+    /// Whether one more record fits. Only the reader adds, so the result holds until it does.
     pub(crate) fn fits(&self, record: &Record) -> bool {
         let bytes = self.state.bytes.load(Ordering::Relaxed);
         let fits = bytes == 0 || bytes + bytes_of(record) <= limits::QUEUE_BYTES_MAX;
@@ -109,47 +110,49 @@ impl QueueSender {
         let _ = self.sender.try_send(item);
     }
 
-    /// Whether it is at most half full: a worker that is behind is worth a look at the source.
+    /// Whether it is at most half full. Only then does the reader fetch again for a worker that is
+    /// behind.
     pub(crate) fn is_half_empty(&self) -> bool {
         self.sender.capacity() >= self.sender.max_capacity().div_ceil(2)
             && self.state.bytes.load(Ordering::Relaxed) <= limits::QUEUE_BYTES_MAX / 2
     }
 
-    /// When the oldest record was enqueued that its worker works on; `None` while it has none.
+    /// Returns the enqueue time of the oldest record in its worker's batch, or `None` without a
+    /// batch.
     pub(crate) fn waits_since(&self) -> Option<DateTime<Utc>> {
-        DateTime::from_timestamp_millis(self.state.in_hand.load(Ordering::Relaxed))
+        DateTime::from_timestamp_millis(self.state.batch_time.load(Ordering::Relaxed))
     }
 
-    /// Whether its worker has nothing to do, and has had.
+    /// Whether its worker has had records, and has finished them all.
     pub(crate) fn is_idle(&self) -> bool {
-        let idle = self.state.in_hand.load(Ordering::Relaxed) == NOTHING;
+        let idle = self.state.batch_time.load(Ordering::Relaxed) == IDLE;
         idle && self.sender.capacity() == self.sender.max_capacity()
     }
 
-    /// Whether its worker waits for a retry, so that the reader should go on without it.
+    /// Whether its worker waits for a retry, so that the reader should continue without it.
     pub(crate) fn is_stalled(&self) -> bool {
         self.state.stalled.load(Ordering::Relaxed)
     }
 }
 
 /// The worker's end.
-pub(crate) struct QueueReceiver {
+pub(crate) struct BufferReceiver {
     receiver: mpsc::Receiver<Item>,
     state: Arc<State>,
 }
 
-impl QueueReceiver {
-    /// The next items, at least one and at most `max`, in order; none when the reader has ended. Whoever asks
-    /// has finished those before. Cancel-safe.
+impl BufferReceiver {
+    /// The next items, at least one and at most `max`, in order; none when the reader has ended. A
+    /// call marks the previous items as finished. Cancel-safe.
     pub(crate) async fn next(&mut self, max: usize) -> Vec<Item> {
         let mut items = Vec::new();
-        if self.state.in_hand.load(Ordering::Relaxed) != NEVER {
-            self.state.in_hand.store(NOTHING, Ordering::Relaxed);
+        if self.state.batch_time.load(Ordering::Relaxed) != UNUSED {
+            self.state.batch_time.store(IDLE, Ordering::Relaxed);
         }
         self.receiver.recv_many(&mut items, max).await;
         if let Some(first) = items.first() {
             let enqueued = first.record.timestamp.timestamp_millis();
-            self.state.in_hand.store(enqueued, Ordering::Relaxed);
+            self.state.batch_time.store(enqueued, Ordering::Relaxed);
         }
         let bytes = items.iter().map(|item| bytes_of(&item.record)).sum();
         self.state.bytes.fetch_sub(bytes, Ordering::Relaxed);
@@ -162,7 +165,7 @@ impl QueueReceiver {
         !self.receiver.is_empty()
     }
 
-    /// Tells the reader that this worker waits for a retry, until the guard is dropped.
+    /// Marks this worker as waiting for a retry, until the guard is dropped.
     pub(crate) fn stall(&self) -> Stall {
         self.state.stalled.store(true, Ordering::Relaxed);
         self.state.room.notify_one();

@@ -1,10 +1,9 @@
-//! The reader: fetches records, spreads them over the workers by key, commits offsets.
+//! The reader: fetches records, spreads them over the workers by key, and commits offsets.
 //!
-//! It never waits for one worker alone. A worker that is merely busy holds its partition up until
-//! there is room in its queue (back pressure), as long as the others have something to do. A worker that
-//! waits for a retry, or has others wait for nothing, does not: its records are left out, and read again
-//! from the source once it has room; so one poisoned or slow key costs no memory and stops nobody else,
-//! however long it takes.
+//! A worker with a full buffer pauses its partition (backpressure), but only while the other
+//! workers are busy too. If it waits for a retry, or another worker is idle, the reader leaves its
+//! records out and fetches them again when the buffer has room. So a poisoned or slow key costs no
+//! memory and stalls no other worker, however long it takes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,18 +24,18 @@ use crate::metrics::Metrics;
 use crate::notices::{Notice, Notices};
 use crate::outages::outage_pause;
 use crate::progress::Progress;
-use crate::queue::{Item, QueueSender, SharedProgress, worker_of};
-use crate::reading::Reading;
-use crate::reporter::Standing;
+use crate::queue::{BufferSender, Item, SharedProgress, worker_of};
+use crate::reading::Fetch;
+use crate::reporter::ReaderStatus;
 
 /// After this long, a source without records is taken to have none.
 const EMPTY_AFTER: Duration = Duration::from_secs(1);
 /// The same for a source that reports a backlog, which may consist of transaction markers.
 const BACKLOG_EMPTY_AFTER: Duration = Duration::from_secs(10);
 
-/// The partitions of one consumer, and when to do what with them.
+/// Reads the partitions of one consumer, and schedules refreshes, commits and reports.
 pub(crate) struct Reader {
-    link: Link,
+    fetcher: Fetcher,
     room: Arc<Notify>,
     acks: Arc<Acks>,
     partitions: BTreeMap<TopicPartition, Partition>,
@@ -51,28 +50,28 @@ pub(crate) struct Reader {
     backlog: Option<u64>,
 }
 
-/// What lies between the source and the workers.
-pub(crate) struct Link {
+/// Fetches from the source, and fills the workers' buffers.
+pub(crate) struct Fetcher {
     pub(crate) consumer: String,
     pub(crate) source: Arc<dyn Source>,
     /// One for each handler, in their order.
     pub(crate) patterns: Vec<TopicPattern>,
     pub(crate) id_header: Option<String>,
-    pub(crate) queues: Vec<QueueSender>,
+    pub(crate) buffers: Vec<BufferSender>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) notices: Notices,
-    /// How far this process is, for people.
-    pub(crate) standing: watch::Sender<Standing>,
+    /// This process's progress, for its reports.
+    pub(crate) status: watch::Sender<ReaderStatus>,
 }
 
-/// When what is next due.
+/// When each periodic task is next due.
 struct Timers {
     refreshed: Instant,
     refresh: Instant,
     commit: Instant,
     report: Instant,
     backlog: Instant,
-    /// Of listing the partitions.
+    /// Failures to list the partitions.
     failures: Failures,
     commit_failures: Failures,
 }
@@ -84,7 +83,7 @@ impl Default for Timers {
             refreshed: now,
             refresh: now,
             commit: now + limits::COMMIT_INTERVAL,
-            // Whoever has started it wants to see that soon.
+            // The first report comes early, so that `outbox status` soon shows a new process.
             report: now + limits::COMMIT_INTERVAL,
             backlog: now,
             failures: Failures::default(),
@@ -99,7 +98,7 @@ struct Partition {
     handler: usize,
     progress: SharedProgress,
     /// Fetched and not handed out: from the progress' position on.
-    held: Reading,
+    held: Fetch,
     /// A fetch has returned a record.
     has_fetched: bool,
     /// After a failure: not before this.
@@ -108,16 +107,16 @@ struct Partition {
 }
 
 impl Reader {
-    /// A reader that has seen nothing yet. `room` is what the queues tell when they have room.
+    /// Creates a reader without partitions. The buffers notify `room` when they have room.
     pub(crate) fn new(
-        link: Link,
+        fetcher: Fetcher,
         room: Arc<Notify>,
         acks: Arc<Acks>,
         health: Health,
         report_interval: Duration,
     ) -> Self {
         Self {
-            link,
+            fetcher,
             room,
             acks,
             partitions: BTreeMap::new(),
@@ -136,16 +135,16 @@ impl Reader {
         tokio::select! {
             biased;
             () = stop.cancelled() => {}
-            () = self.read_on() => {}
+            () = self.read_loop() => {}
         }
     }
 
-    async fn read_on(&mut self) {
+    async fn read_loop(&mut self) {
         loop {
             self.refresh().await;
             let mut moved = false;
             for partition in self.partitions.values_mut() {
-                moved |= self.link.read(partition).await;
+                moved |= self.fetcher.read(partition).await;
             }
             self.update_health();
             self.commit_when_due().await;
@@ -156,7 +155,7 @@ impl Reader {
         }
     }
 
-    /// Looks for new topics and partitions; ones that are gone are forgotten.
+    /// Adds new topics and partitions, and drops those that are gone.
     async fn refresh(&mut self) {
         let now = Instant::now();
         if now < self.timers.refresh {
@@ -168,27 +167,28 @@ impl Reader {
             Ok(()) => {
                 if self.timers.failures.end() {
                     let back = Notice::Recovered("partitions".to_owned());
-                    self.link.notices.send(back);
+                    self.fetcher.notices.send(back);
                 }
             }
             Err(error) => {
                 let failures = self.timers.failures.add();
                 self.timers.refresh = now + outage_pause(failures);
-                self.link
+                self.fetcher
                     .source_failed("partitions", "list partitions", failures, &error);
             }
         }
     }
 
     async fn find_partitions(&mut self) -> Result<(), SourceError> {
-        let Link {
+        let Fetcher {
             source,
             patterns,
             consumer,
             ..
-        } = &self.link;
+        } = &self.fetcher;
         let found = source.partitions(patterns).await?;
-        // Before anything else is waited for: no offset of theirs may be committed any more.
+        // Drop revoked partitions before the next await, because their offsets must not be
+        // committed.
         let held: BTreeSet<_> = found.iter().collect();
         for (of, _) in self.partitions.extract_if(.., |of, _| !held.contains(of)) {
             tracing::info!(
@@ -227,13 +227,13 @@ impl Reader {
             Ok(()) => {
                 if self.timers.commit_failures.end() {
                     let back = Notice::Recovered("offsets".to_owned());
-                    self.link.notices.send(back);
+                    self.fetcher.notices.send(back);
                 }
             }
             Err(error) => {
                 let failures = self.timers.commit_failures.add();
                 self.timers.commit = now + outage_pause(failures);
-                self.link
+                self.fetcher
                     .source_failed("offsets", "commit offsets", failures, &error);
             }
         }
@@ -243,7 +243,7 @@ impl Reader {
         let failing = self.partitions.values().map(|p| &p.failures);
         let mut failing = failing.chain([&self.timers.failures, &self.timers.commit_failures]);
         let is_failing = failing.any(Failures::is_repeated);
-        let is_subscribed = self.link.source.is_subscribed();
+        let is_subscribed = self.fetcher.source.is_subscribed();
         let is_up = !is_failing && (is_subscribed || !self.has_fetched);
         if !self.has_fetched {
             let now = Instant::now();
@@ -283,38 +283,45 @@ impl Reader {
             let next: Vec<_> = partitions
                 .map(|partition| (partition.of.clone(), partition.progress.lock().next()))
                 .collect();
-            let backlog = timeout(limits::BACKLOG_MAX, self.link.source.backlog(&next)).await;
+            let backlog = timeout(limits::BACKLOG_MAX, self.fetcher.source.backlog(&next)).await;
             let is_listed = self.timers.failures.since().is_none();
             let backlog = backlog.ok().and_then(Result::ok).flatten();
             self.backlog = backlog.filter(|_| is_listed);
         }
-        let in_hand = self.link.queues.iter().filter_map(QueueSender::waits_since);
-        let waits_since = in_hand.chain(self.unreadable_since()).min();
+        let batch_time = self
+            .fetcher
+            .buffers
+            .iter()
+            .filter_map(BufferSender::waits_since);
+        let waits_since = batch_time.chain(self.unreadable_since()).min();
         let is_busy = self
             .partitions
             .values()
             .any(|p| p.progress.lock().is_busy());
-        self.link.standing.send_modify(|standing| {
-            *standing = Standing {
+        self.fetcher.status.send_modify(|status| {
+            *status = ReaderStatus {
                 waits_since,
                 waiting: self.backlog,
                 has_fetched: self.has_fetched,
                 is_busy,
-                lost: standing.lost,
+                lost: status.lost,
             };
         });
     }
 
     /// Commits what is finished and not committed yet.
     pub(crate) async fn commit(&mut self) -> Result<(), SourceError> {
-        self.tell_finished().await?;
+        self.report_finished().await?;
         let next: Vec<(TopicPartition, i64)> = (self.partitions.values())
             .filter_map(|p| Some((p.of.clone(), p.progress.lock().uncommitted()?)))
             .collect();
         if next.is_empty() {
             return Ok(());
         }
-        self.link.source.commit(&self.link.consumer, &next).await?;
+        self.fetcher
+            .source
+            .commit(&self.fetcher.consumer, &next)
+            .await?;
         for (of, next) in next {
             if let Some(partition) = self.partitions.get(&of) {
                 partition.progress.lock().committed(next);
@@ -323,21 +330,21 @@ impl Reader {
         Ok(())
     }
 
-    /// Tells the source what is finished behind records that are not.
-    async fn tell_finished(&self) -> Result<(), SourceError> {
+    /// Reports to the source the finished records that follow an unfinished one.
+    async fn report_finished(&self) -> Result<(), SourceError> {
         for partition in self.partitions.values() {
             let ahead = partition.progress.lock().finished_ahead();
             if !ahead.is_empty() {
-                self.link.source.finished(&partition.of, &ahead).await?;
-                partition.progress.lock().told_ahead(ahead.len());
+                self.fetcher.source.finished(&partition.of, &ahead).await?;
+                partition.progress.lock().mark_reported(ahead.len());
             }
         }
         Ok(())
     }
 
-    /// Tells the source that nothing more is read or committed.
+    /// Closes the source. Nothing is read or committed afterwards.
     pub(crate) async fn close(&mut self) {
-        self.link.source.close().await;
+        self.fetcher.source.close().await;
     }
 
     /// Waits until there may be something to do.
@@ -355,12 +362,12 @@ impl Reader {
         }
         tokio::select! {
             biased;
-            // Each arm only says that it is time to look again: dropping any of them is safe, for
-            // the next turn looks at everything.
+            // Each arm is only a wake-up. Dropping one is safe, because the next iteration checks
+            // everything.
             () = sleep_until(wake) => {}
             () = self.room.notified(), if wants_room => {}
             () = self.acks.wait() => {}
-            () = self.link.source.changed() => {
+            () = self.fetcher.source.changed() => {
                 let soon = self.timers.refreshed + limits::REFRESH_INTERVAL_MIN;
                 self.timers.refresh = self.timers.refresh.min(soon);
             }
@@ -368,8 +375,8 @@ impl Reader {
     }
 }
 
-impl Link {
-    /// Hands out what there is of one partition; whether anything moved.
+impl Fetcher {
+    /// Dispatches the available records of one partition. Returns whether it made progress.
     async fn read(&self, partition: &mut Partition) -> bool {
         let now = Instant::now();
         if partition.retry_at.is_some_and(|at| now < at) {
@@ -385,7 +392,8 @@ impl Link {
             }
             Err(error) => {
                 let failures = partition.failures.add();
-                // From now on: it may have taken long, and the others are read meanwhile.
+                // The pause starts now, because the failed call may have been slow. The other
+                // partitions are read meanwhile.
                 partition.retry_at = Some(Instant::now() + outage_pause(failures));
                 self.source_failed(&partition.name(), "read a partition", failures, &error);
                 false
@@ -395,80 +403,82 @@ impl Link {
 
     async fn try_read(&self, partition: &mut Partition) -> Result<bool, SourceError> {
         let mut moved = false;
-        for (worker, queue) in self.queues.iter().enumerate() {
+        for (worker, queue) in self.buffers.iter().enumerate() {
             let behind = partition.progress.lock().behind(worker);
             if let (Some(from), true) = (behind, queue.is_half_empty()) {
                 match self.fetch(&partition.of, from).await? {
-                    Fetched::Reading(reading) => {
+                    Fetched::Records(reading) => {
                         moved |= self.catch_up(partition, worker, reading);
                     }
-                    Fetched::Anew { first } => return Ok(partition.begin_anew(first)),
+                    Fetched::Recreated { first } => return Ok(partition.restart(first)),
                 }
             }
         }
         let (position, all_behind) = {
             let progress = partition.progress.lock();
-            let all_behind = progress.count_behind() == self.queues.len();
+            let all_behind = progress.count_behind() == self.buffers.len();
             (progress.position(), all_behind)
         };
         // With every worker behind, reading on would only mean reading it all again.
         if partition.held.is_empty() && !all_behind {
             partition.held = match self.fetch(&partition.of, position).await? {
-                Fetched::Reading(reading) => reading,
-                Fetched::Anew { first } => return Ok(partition.begin_anew(first)),
+                Fetched::Records(reading) => reading,
+                Fetched::Recreated { first } => return Ok(partition.restart(first)),
             };
             partition.has_fetched |= !partition.held.is_empty();
         }
         Ok(self.hand_out(partition) || moved)
     }
 
-    /// The main pass: hands out held records in order, until a busy worker's queue is full and the others are busy too.
+    /// The main pass: hands out held records in order, until a busy worker's buffer is full and the
+    /// others are busy too.
     fn hand_out(&self, partition: &mut Partition) -> bool {
         let mut progress = partition.progress.lock();
         let before = progress.position();
         while let Some(record) = partition.held.front() {
-            let worker = worker_of(record, self.queues.len());
-            let queue = &self.queues[worker];
+            let worker = worker_of(record, self.buffers.len());
+            let queue = &self.buffers[worker];
             let behind = progress.behind(worker).is_some();
             let start = !behind && queue.fits(record);
-            let holds_up = || !queue.is_stalled() && !self.queues.iter().any(QueueSender::is_idle);
+            let holds_up =
+                || !queue.is_stalled() && !self.buffers.iter().any(BufferSender::is_idle);
             let wait = !start && !behind && holds_up();
-            if wait || progress.count_behind() == self.queues.len() {
+            if wait || progress.count_behind() == self.buffers.len() {
                 break;
             }
-            let Some((passed, record)) = partition.held.pop() else {
+            let Some((covered, record)) = partition.held.pop() else {
                 break;
             };
             if start {
-                progress.start(passed);
+                progress.start(covered);
                 queue.push(self.item(partition, record));
             } else {
-                progress.leave_out(worker, passed);
+                progress.leave_out(worker, covered);
             }
         }
         progress.pass(partition.held.gap());
         progress.position() > before
     }
 
-    /// Hands out to one worker what was left out for it, as far as `reading` goes and there is room.
-    /// Whether it got any further.
-    fn catch_up(&self, partition: &Partition, worker: usize, mut reading: Reading) -> bool {
-        let queue = &self.queues[worker];
+    /// Hands out to one worker what was left out for it, as far as `reading` goes and there is
+    /// room. Returns whether it made progress.
+    fn catch_up(&self, partition: &Partition, worker: usize, mut reading: Fetch) -> bool {
+        let queue = &self.buffers[worker];
         let mut progress = partition.progress.lock();
         let before = progress.behind(worker);
         while let Some(record) = reading.front() {
-            let own = worker_of(record, self.queues.len()) == worker;
+            let own = worker_of(record, self.buffers.len()) == worker;
             if record.offset >= progress.position() || (own && !queue.fits(record)) {
                 break;
             }
-            let Some((passed, record)) = reading.pop() else {
+            let Some((covered, record)) = reading.pop() else {
                 break;
             };
             if own {
-                progress.start_late(worker, passed);
+                progress.start_late(worker, covered);
                 queue.push(self.item(partition, record));
             } else {
-                progress.pass_late(worker, passed);
+                progress.pass_late(worker, covered);
             }
         }
         progress.pass_late(worker, reading.gap());
@@ -485,28 +495,29 @@ impl Link {
         }
     }
 
-    /// One fetch. Records that the source no longer holds are reported, and passed.
+    /// One fetch. Records that the source no longer holds are reported and skipped.
     async fn fetch(&self, of: &TopicPartition, offset: i64) -> Result<Fetched, SourceError> {
-        let (is_anew, first, found) = match self.source.fetch(of, offset, limits::FETCH_BYTES).await
-        {
-            Ok(stretch) => return Reading::new(of, offset, stretch).map(Fetched::Reading),
-            // A source that refuses an offset which it says it has is to be backed off from.
-            Err(SourceError::OffsetOutOfRange { first, end, .. })
-                if !(first..=end).contains(&offset) =>
-            {
-                (
-                    first <= offset,
-                    first,
-                    format!("contains offsets {first} to {end}"),
-                )
-            }
-            Err(SourceError::Anew) => {
-                let first = self.source.committed(&self.consumer, of).await?;
-                (true, first, "was deleted and recreated".to_owned())
-            }
-            Err(error) => return Err(error),
-        };
-        let lost = match is_anew {
+        let (is_recreated, first, found) =
+            match self.source.fetch(of, offset, limits::FETCH_BYTES).await {
+                Ok(stretch) => return Fetch::new(of, offset, stretch).map(Fetched::Records),
+                // If the source rejects an offset within its own range, that is an error and causes a
+                // backoff.
+                Err(SourceError::OffsetOutOfRange { first, end, .. })
+                    if !(first..=end).contains(&offset) =>
+                {
+                    (
+                        first <= offset,
+                        first,
+                        format!("contains offsets {first} to {end}"),
+                    )
+                }
+                Err(SourceError::Anew) => {
+                    let first = self.source.committed(&self.consumer, of).await?;
+                    (true, first, "was deleted and recreated".to_owned())
+                }
+                Err(error) => return Err(error),
+            };
+        let lost = match is_recreated {
             true => 0,
             false => (first - offset).unsigned_abs(),
         };
@@ -518,20 +529,20 @@ impl Link {
         );
         if lost > 0 {
             text += &format!(". The broker deleted {lost} records unread");
-            self.standing.send_modify(|standing| standing.lost += lost);
+            self.status.send_modify(|status| status.lost += lost);
         }
         tracing::error!(lost, "{text}");
         self.notices.send(Notice::Stopped(text));
-        Ok(match is_anew {
-            true => Fetched::Anew { first },
+        Ok(match is_recreated {
+            true => Fetched::Recreated { first },
             // Retention was faster than this consumer.
-            false => Fetched::Reading(Reading::gone(offset, first)),
+            false => Fetched::Records(Fetch::gone(offset, first)),
         })
     }
 
     fn source_failed(&self, part: &str, what: &str, failures: u32, error: &SourceError) {
         self.metrics.source_errors.increment(1);
-        // One failure may pass by itself; after that, say it once until it does.
+        // A single failure may be transient. The second is reported, once for each outage.
         if failures == 2 {
             let text = format!(
                 "consumer {:?} cannot {what} ({part}): {error}",
@@ -546,10 +557,10 @@ impl Link {
 }
 
 enum Fetched {
-    Reading(Reading),
-    /// The log was restored and ends before what was read of it, or the topic was made anew. Reading
-    /// all of it is safe, for what was applied is in the inbox.
-    Anew {
+    Records(Fetch),
+    /// The broker log was restored and ends before the reader's position, or the topic was
+    /// recreated. Reading it all again is safe, because the inbox has the applied ids.
+    Recreated {
         first: i64,
     },
 }
@@ -560,18 +571,18 @@ impl Partition {
             of,
             handler,
             progress: SharedProgress::new(Progress::new(start)),
-            held: Reading::none(start),
+            held: Fetch::none(start),
             has_fetched: false,
             retry_at: None,
             failures: Failures::default(),
         }
     }
 
-    /// Begins again at `first`. The offsets mean other records than those still in flight, which
-    /// therefore finish in the old progress. Answers that something moved.
-    fn begin_anew(&mut self, first: i64) -> bool {
-        self.progress = SharedProgress::new(Progress::anew(first));
-        self.held = Reading::none(first);
+    /// Restarts at `first`, and returns true for progress. The offsets now name other records than
+    /// those in flight, which therefore finish in the old `Progress`.
+    fn restart(&mut self, first: i64) -> bool {
+        self.progress = SharedProgress::new(Progress::recreated(first));
+        self.held = Fetch::none(first);
         true
     }
 

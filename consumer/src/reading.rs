@@ -1,22 +1,22 @@
-//! What a source said of a partition, while it is handed out.
+//! The result of one fetch, while its records are dispatched.
 //!
-//! Offsets move by evidence alone, and this is where evidence comes from: [`Passed`] can be made by
-//! nothing else. That no record came is none.
+//! An offset advances only over a [`Covered`] range, which only this module can create. An empty
+//! fetch does not prove that a range has no records.
 
 use std::collections::VecDeque;
 
 use outbox_core::{Record, SourceError, Stretch, TopicPartition};
 
-/// Everything that a source holds for consumers from one offset up to another is accounted for: it is a
-/// record that was handed out or left out on purpose, or there is nothing.
+/// A range of offsets that is accounted for. Each offset has no record, or one that was dispatched
+/// or deliberately left out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Passed {
+pub(crate) struct Covered {
     from: i64,
     to: i64,
 }
 
-impl Passed {
-    /// Moves `offset` behind this, if it reaches this far: never over something that nobody has seen.
+impl Covered {
+    /// Moves `offset` to the end of this range, unless that would skip unread offsets before it.
     pub(crate) fn advance(self, offset: &mut i64) {
         debug_assert!(
             self.from <= *offset,
@@ -27,29 +27,29 @@ impl Passed {
         }
     }
 
-    /// The offset of the record that this ends with, for one that was taken.
+    /// Returns the offset of the record that [`Fetch::pop`] returned with this range.
     pub(crate) fn record(self) -> i64 {
         self.to - 1
     }
 
-    /// Evidence out of nothing, for tests of what moves by it.
+    /// Creates a range without a fetch, for tests.
     #[cfg(test)]
     pub(crate) fn of_test(from: i64, to: i64) -> Self {
         Self { from, to }
     }
 }
 
-/// A stretch of a partition, from the first record that was not taken yet.
+/// A fetched range of a partition, from the first record that was not taken yet.
 #[derive(Debug)]
-pub(crate) struct Reading {
+pub(crate) struct Fetch {
     /// Everything from the offset asked for to here was taken.
     at: i64,
     records: VecDeque<Record>,
-    /// What the source says of the end of it.
+    /// The offset after the range, according to the source.
     next: i64,
 }
 
-impl Reading {
+impl Fetch {
     /// Nothing was read yet.
     pub(crate) fn none(at: i64) -> Self {
         let records = VecDeque::new();
@@ -60,7 +60,7 @@ impl Reading {
         }
     }
 
-    /// The source says that it holds nothing before `first` any more.
+    /// For a source that has deleted the records before `first`.
     pub(crate) fn gone(at: i64, first: i64) -> Self {
         Self {
             next: first.max(at),
@@ -68,10 +68,10 @@ impl Reading {
         }
     }
 
-    /// What a source answered when it was asked for `offset`.
+    /// Validates a source's response to a fetch from `offset`.
     ///
     /// # Errors
-    /// When it breaks the contract: then nothing of it can be relied on.
+    /// The response violates the contract of `Source`, so none of it is reliable.
     pub(crate) fn new(
         of: &TopicPartition,
         offset: i64,
@@ -106,17 +106,17 @@ impl Reading {
     }
 
     /// Takes the next record.
-    pub(crate) fn pop(&mut self) -> Option<(Passed, Record)> {
+    pub(crate) fn pop(&mut self) -> Option<(Covered, Record)> {
         let record = self.records.pop_front()?;
         let (from, to) = (self.at, record.offset + 1);
         self.at = to;
-        Some((Passed { from, to }, record))
+        Some((Covered { from, to }, record))
     }
 
-    /// What has no record: up to the next one, or to the end of what the source spoke of.
-    pub(crate) fn gap(&self) -> Passed {
+    /// Returns the offsets without a record: up to the next record, or to the end of the range.
+    pub(crate) fn gap(&self) -> Covered {
         let to = self.front().map_or(self.next, |record| record.offset);
-        Passed { from: self.at, to }
+        Covered { from: self.at, to }
     }
 }
 
@@ -147,18 +147,18 @@ mod tests {
         }
     }
 
-    fn read(offset: i64, stretch: Stretch) -> Result<Reading, SourceError> {
-        Reading::new(&record("orders", "", "").partition, offset, stretch)
+    fn read(offset: i64, stretch: Stretch) -> Result<Fetch, SourceError> {
+        Fetch::new(&record("orders", "", "").partition, offset, stretch)
     }
 
     #[test]
     fn each_record_accounts_for_the_hole_before_it_and_the_rest_for_the_one_behind() {
         let mut reading = read(5, stretch(&[7, 8], 12)).expect("in order");
-        assert_eq!(reading.gap(), Passed { from: 5, to: 7 });
-        let (passed, _) = reading.pop().expect("the first");
-        assert_eq!((passed, passed.record()), (Passed { from: 5, to: 8 }, 7));
+        assert_eq!(reading.gap(), Covered { from: 5, to: 7 });
+        let (covered, _) = reading.pop().expect("the first");
+        assert_eq!((covered, covered.record()), (Covered { from: 5, to: 8 }, 7));
         reading.pop().expect("the second");
-        assert_eq!(reading.gap(), Passed { from: 9, to: 12 });
+        assert_eq!(reading.gap(), Covered { from: 9, to: 12 });
         assert!(reading.is_empty() && reading.pop().is_none());
     }
 

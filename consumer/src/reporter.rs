@@ -1,7 +1,8 @@
-//! Says how far this process is, beside the inbox: `outbox status` shows it, and relays watch it.
+//! Sends this process's heartbeats and progress reports to the inbox's database, and prunes the
+//! inbox. `outbox status` shows the reports, and relays monitor them.
 //!
-//! The reader knows what waits, the workers what was applied; one task of its own writes it down, so that neither
-//! ever waits for that.
+//! The reader knows the backlog, and the workers count what they have applied. A separate task
+//! writes the report, so that neither waits for it.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,16 +18,17 @@ use crate::consumer::DeadPolicy;
 use crate::limits;
 use crate::outages::{INBOX, Outages};
 use crate::shared::{End, Shared};
-use crate::transaction::{describe, in_time};
+use crate::transaction::{describe, with_timeout};
 
 const PRUNE_INTERVAL: Duration = Duration::from_secs(600);
 
-/// What the reader sees.
+/// The reader's part of a progress report.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Standing {
-    /// When the oldest record was enqueued that a worker has in hand; or since when some of the source cannot be read.
+pub(crate) struct ReaderStatus {
+    /// The enqueue time of the oldest record that a worker has, or the time since which part of the
+    /// source is unreadable.
     pub(crate) waits_since: Option<DateTime<Utc>>,
-    /// Records in the source that are not finished; `None` where it cannot tell.
+    /// Records in the source that are not finished; `None` if that is unknown.
     pub(crate) waiting: Option<u64>,
     /// A record has arrived, or there is none to read.
     pub(crate) has_fetched: bool,
@@ -39,30 +41,30 @@ pub(crate) struct Standing {
 /// Dropping it loses one report at most.
 pub(crate) struct Reporter<I: Inbox> {
     shared: Arc<Shared<I>>,
-    standing: watch::Sender<Standing>,
+    status: watch::Sender<ReaderStatus>,
     rates: Rates,
     /// The last report failed, and that was logged.
     is_failing: bool,
 }
 
 impl<I: Inbox> Reporter<I> {
-    pub(crate) fn new(shared: Arc<Shared<I>>, standing: watch::Sender<Standing>) -> Self {
+    pub(crate) fn new(shared: Arc<Shared<I>>, status: watch::Sender<ReaderStatus>) -> Self {
         Self {
             shared,
-            standing,
+            status,
             rates: Rates::new(),
             is_failing: false,
         }
     }
 
-    /// Reports each standing to an inbox without the contract's functions.
+    /// Reports each status of the reader to an inbox without the contract's functions.
     pub(crate) async fn send_reports(mut self) {
-        let (shared, mut standings) = (self.shared.clone(), self.standing.subscribe());
-        while standings.changed().await.is_ok() {
-            let standing = *standings.borrow_and_update();
-            if standing.has_fetched || standing.waits_since.is_some() {
+        let (shared, mut statuses) = (self.shared.clone(), self.status.subscribe());
+        while statuses.changed().await.is_ok() {
+            let status = *statuses.borrow_and_update();
+            if status.has_fetched || status.waits_since.is_some() {
                 let finished = shared.finished.load(Ordering::Relaxed);
-                let report = self.rates.report(standing, finished);
+                let report = self.rates.report(status, finished);
                 let (inbox, instance) = (&shared.applier.inbox, &shared.options.instance);
                 let sent = inbox.report(shared.consumer(), instance, &report);
                 match timeout(limits::REPORT_INTERVAL, sent).await {
@@ -87,31 +89,32 @@ impl<I: Inbox> Reporter<I> {
         Ok(())
     }
 
-    /// Sends a heartbeat for each standing, and also while the reader waits for its source.
+    /// Sends a heartbeat for each status of the reader, and also while the reader waits for its
+    /// source.
     pub(crate) async fn send_heartbeats(mut self) {
-        let (shared, mut standings) = (self.shared.clone(), self.standing.subscribe());
+        let (shared, mut statuses) = (self.shared.clone(), self.status.subscribe());
         let silence_max = shared.options.report_interval.mul_f32(1.5);
         loop {
-            let _ = timeout(silence_max, standings.changed()).await;
-            let standing = *standings.borrow_and_update();
+            let _ = timeout(silence_max, statuses.changed()).await;
+            let status = *statuses.borrow_and_update();
             let finished = shared.finished.load(Ordering::Relaxed);
-            let is_idle = !standing.is_busy && shared.process.lanes.is_empty();
+            let is_idle = !status.is_busy && shared.process.lanes.is_empty();
             let has_progressed = finished > self.rates.finished || is_idle;
-            let event = match standing.has_fetched && has_progressed {
+            let event = match status.has_fetched && has_progressed {
                 true => "progress",
                 false => "alive",
             };
-            let report = self.rates.report(standing, finished);
-            let report = standing.has_fetched.then_some(&report);
-            let mut sent = heartbeat(&shared, event, standing.lost, report).await;
+            let report = self.rates.report(status, finished);
+            let report = status.has_fetched.then_some(&report);
+            let mut sent = heartbeat(&shared, event, status.lost, report).await;
             self.log(sent.clone());
             // Without heartbeats, other processes would take this one for crashed.
             if sent.is_err() && report.is_some() {
-                sent = heartbeat(&shared, event, standing.lost, None).await;
+                sent = heartbeat(&shared, event, status.lost, None).await;
             }
             if sent.is_ok() {
-                self.standing.send_if_modified(|now| {
-                    now.lost -= standing.lost;
+                self.status.send_if_modified(|now| {
+                    now.lost -= status.lost;
                     false
                 });
             }
@@ -148,7 +151,7 @@ async fn heartbeat<I: Inbox>(
         lost,
         report,
     };
-    let has_crashed = in_time("heartbeat", shared.contract().heartbeat(heartbeat)).await?;
+    let has_crashed = with_timeout("heartbeat", shared.contract().heartbeat(heartbeat)).await?;
     // The search for a message that kills the process ends with a dead letter.
     let careful = has_crashed && shared.options.on_dead != DeadPolicy::Stop;
     shared.process.careful.store(careful, Ordering::Relaxed);
@@ -157,12 +160,15 @@ async fn heartbeat<I: Inbox>(
 
 /// Takes the reader's part in health and reports for a consumer without a broker. The database
 /// adds what waits in the queue.
-pub(crate) async fn stand_in<I: Inbox>(shared: Arc<Shared<I>>, standing: watch::Sender<Standing>) {
+pub(crate) async fn report_without_broker<I: Inbox>(
+    shared: Arc<Shared<I>>,
+    status: watch::Sender<ReaderStatus>,
+) {
     shared.process.polled.notified().await;
     shared.health.set_broker(true, true);
     sleep(limits::COMMIT_INTERVAL).await;
     loop {
-        standing.send_modify(|standing| standing.has_fetched = true);
+        status.send_modify(|status| status.has_fetched = true);
         sleep(shared.options.report_interval).await;
     }
 }
@@ -188,7 +194,7 @@ pub(crate) async fn prune<I: Inbox>(shared: Arc<Shared<I>>, age: Duration) {
     }
 }
 
-/// What was there at the last report.
+/// The counts at the last report.
 struct Rates {
     at: Instant,
     finished: u64,
@@ -204,21 +210,21 @@ impl Rates {
         }
     }
 
-    fn report(&mut self, standing: Standing, finished: u64) -> ConsumerReport {
+    fn report(&mut self, status: ReaderStatus, finished: u64) -> ConsumerReport {
         let seconds = self.at.elapsed().as_secs_f64().max(0.001);
-        // A tenth is as much as anybody reads.
+        // Rounded to one decimal.
         let rate = |count: f64| Some((count.max(0.0) / seconds * 10.0).round() / 10.0);
         let applied = finished.saturating_sub(self.finished) as f64;
-        let more = self.waiting.zip(standing.waiting);
+        let more = self.waiting.zip(status.waiting);
         let arrived = more.and_then(|(before, now)| rate(applied + now as f64 - before as f64));
         *self = Self {
             at: Instant::now(),
             finished,
-            waiting: standing.waiting,
+            waiting: status.waiting,
         };
         ConsumerReport {
-            waits_since: standing.waits_since,
-            waiting: standing.waiting,
+            waits_since: status.waits_since,
+            waiting: status.waiting,
             applied_per_second: rate(applied),
             arrived_per_second: arrived,
         }
@@ -232,18 +238,18 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn what_has_come_is_what_was_applied_and_what_waits_more_than_before() {
         let mut rates = Rates::new();
-        let standing = |waiting| Standing {
+        let status = |waiting| ReaderStatus {
             waiting: Some(waiting),
-            ..Standing::default()
+            ..ReaderStatus::default()
         };
         tokio::time::advance(Duration::from_secs(10)).await;
-        let first = rates.report(standing(1_000), 500);
+        let first = rates.report(status(1_000), 500);
         assert_eq!(
             (first.applied_per_second, first.arrived_per_second),
             (Some(50.0), None)
         );
         tokio::time::advance(Duration::from_secs(10)).await;
-        let second = rates.report(standing(800), 800);
+        let second = rates.report(status(800), 800);
         assert_eq!(second.applied_per_second, Some(30.0));
         assert_eq!(second.arrived_per_second, Some(10.0));
     }

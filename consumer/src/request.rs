@@ -1,7 +1,7 @@
-//! Request and reply: two messages that know each other by a header.
+//! Request and reply: two messages that share a correlation id.
 //!
-//! What lasts is the messages. A reply is read by a consumer like any other record, whoever still waits for it;
-//! [`Replies`] only brings it to the task that asked.
+//! Only the messages are durable. A consumer reads a reply like any other record, even if no task
+//! waits for it any more. [`Replies`] only passes it to the task that sent the request.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,14 +19,14 @@ pub const REPLY_TO: &str = "reply-to";
 /// Header of a request and of its reply: the same in both.
 pub const CORRELATION_ID: &str = "correlation-id";
 
-/// The reply to `request`, with `body` as JSON and the request's key. Enqueued in the handler's own transaction it
-/// is sent once, however often the request is delivered.
+/// The reply to `request`, with `body` as JSON and the request's key. Enqueued in the handler's own
+/// transaction it is sent once, however often the request is delivered.
 ///
-/// It goes to the topic that the request names: whoever may send requests can have it sent to any topic that the
-/// outbox has a destination for.
+/// It goes to the topic that the request names. So any client that may send requests can direct a
+/// reply to any topic that the outbox has a destination for.
 ///
 /// # Errors
-/// A permanent one when the record is no request, or its reply breaks a limit of messages.
+/// A permanent error if the record is not a request, or its reply breaks a limit of messages.
 pub fn reply<T: Serialize + ?Sized>(request: &Record, body: &T) -> Result<Message, HandlerError> {
     let header = |name: &str| {
         let missing =
@@ -43,7 +43,7 @@ pub fn reply<T: Serialize + ?Sized>(request: &Record, body: &T) -> Result<Messag
     Ok(reply)
 }
 
-/// Who waits for replies in this process. Clones are the same.
+/// The requests of this process that wait for a reply. Clones share them.
 #[derive(Clone, Debug)]
 pub struct Replies {
     topic: Arc<str>,
@@ -52,8 +52,9 @@ pub struct Replies {
 }
 
 impl Replies {
-    /// For replies on `topic`. Each instance of a service needs one of its own (`quotes.replies.a`), and the same
-    /// one after a restart, when it reads what came in the meantime.
+    /// For replies on `topic`. Each instance of a service needs one of its own
+    /// (`quotes.replies.a`), and the same one after a restart, when it reads the replies that
+    /// arrived in the meantime.
     pub fn on(topic: impl Into<Arc<str>>) -> Self {
         Self {
             topic: topic.into(),
@@ -61,7 +62,8 @@ impl Replies {
         }
     }
 
-    /// Makes a request of `message`, to be enqueued; and a place to wait for its reply once that is committed.
+    /// Turns `message` into a request. Enqueue and commit it, and then await its reply with the
+    /// [`Waiting`].
     pub fn ask(&self, message: Message) -> (Message, Waiting) {
         let id = message.id.to_string();
         let request = message
@@ -73,10 +75,12 @@ impl Replies {
         (request, Waiting { id, reply, replies })
     }
 
-    /// Gives a reply to whoever waits for it. `false` when nobody does any more: it came late, or the process that
-    /// asked is gone, and what is to become of it is the handler's to say.
+    /// Passes a reply to the task that waits for it. Returns `false` if there is none, because the
+    /// reply is late or the requesting process has ended. The handler then decides what to do with
+    /// it.
     ///
-    /// The handler's transaction is not committed by then: who waits does not see its writes yet.
+    /// The handler's transaction has not committed yet, so the waiting task does not see its
+    /// writes.
     #[must_use = "a reply that no caller is waiting for is lost unless the handler stores it"]
     pub fn hand_over(&self, reply: Arc<Record>) -> bool {
         let id = reply.headers.get(CORRELATION_ID);
@@ -89,7 +93,7 @@ impl Replies {
     }
 }
 
-/// A place to wait for one reply. Whoever drops it waits no more.
+/// A pending reply. Dropping it cancels the wait.
 #[derive(Debug)]
 pub struct Waiting {
     id: String,
@@ -117,7 +121,7 @@ mod tests {
     use super::*;
     use crate::testing::record;
 
-    /// What a broker makes of a message.
+    /// Returns the record that a broker would deliver.
     fn sent(message: Message) -> Record {
         let mut sent = record(
             &message.topic,

@@ -11,9 +11,9 @@ use tokio_util::sync::CancellationToken;
 use crate::contract::access::{self, Recheck};
 use crate::contract::{due, runner};
 use crate::error::ConsumerError;
-use crate::queue::{QueueReceiver, queue};
-use crate::reader::{Link, Reader};
-use crate::reporter::{self, Reporter, Standing};
+use crate::queue::{BufferReceiver, queue};
+use crate::reader::{Fetcher, Reader};
+use crate::reporter::{self, ReaderStatus, Reporter};
 use crate::shared::{End, Shared};
 use crate::{limits, worker};
 
@@ -21,15 +21,15 @@ use crate::{limits, worker};
 pub(crate) async fn run<I: Inbox>(
     shared: Arc<Shared<I>>,
     source: Arc<dyn Source>,
-    queue_records: usize,
+    buffer_records: usize,
     stop: CancellationToken,
 ) -> Result<(), ConsumerError> {
     let has_contract = match access::check(&shared, &stop).await {
         Ok(has_contract) => has_contract,
         Err(end) => return end.into_result(),
     };
-    let standing = watch::Sender::new(Standing::default());
-    let reporter = Reporter::new(shared.clone(), standing.clone());
+    let status = watch::Sender::new(ReaderStatus::default());
+    let reporter = Reporter::new(shared.clone(), status.clone());
     let (mut workers, mut background) = (JoinSet::new(), JoinSet::new());
     let (failed, mut failures) = mpsc::channel(1);
     if has_contract {
@@ -66,14 +66,14 @@ pub(crate) async fn run<I: Inbox>(
             true => drop(workers.spawn(runner::work(shared.clone(), queue, stop.clone()))),
             false => drop(workers.spawn(worker::work(shared.clone(), queue, stop.clone()))),
         };
-        new_reader(&shared, source, queue_records, standing.clone(), work)
+        new_reader(&shared, source, buffer_records, status.clone(), work)
     });
     let reading = async {
         match &mut reader {
             Some(reader) => reader.run(&stop).await,
             None => {
-                let standing_in = reporter::stand_in(shared.clone(), standing.clone());
-                stop.run_until_cancelled(standing_in).await;
+                let reporting = reporter::report_without_broker(shared.clone(), status.clone());
+                stop.run_until_cancelled(reporting).await;
             }
         }
     };
@@ -86,16 +86,16 @@ pub(crate) async fn run<I: Inbox>(
     };
     stop.cancel();
     let result = first.and(stop_workers(&shared, workers).await);
-    let goodbye = async {
+    let sign_off = async {
         background.shutdown().await;
         if has_contract {
-            let lost = standing.borrow().lost;
+            let lost = status.borrow().lost;
             tokio::join!(due::release(&shared), reporter::stop(&shared, lost));
         }
     };
     match &mut reader {
-        Some(reader) => tokio::join!(commit_last(shared.consumer(), reader), goodbye).0,
-        None => goodbye.await,
+        Some(reader) => tokio::join!(commit_last(shared.consumer(), reader), sign_off).0,
+        None => sign_off.await,
     }
     result
 }
@@ -104,31 +104,31 @@ pub(crate) async fn run<I: Inbox>(
 fn new_reader<I: Inbox>(
     shared: &Shared<I>,
     source: Arc<dyn Source>,
-    queue_records: usize,
-    standing: watch::Sender<Standing>,
-    mut work: impl FnMut(QueueReceiver),
+    buffer_records: usize,
+    status: watch::Sender<ReaderStatus>,
+    mut work: impl FnMut(BufferReceiver),
 ) -> Reader {
     if let Some(window) = source.window() {
         shared.acks.set_window(window);
     }
-    let (room, mut queues) = (Arc::new(Notify::new()), Vec::new());
+    let (room, mut buffers) = (Arc::new(Notify::new()), Vec::new());
     for _ in 0..shared.options.workers {
-        let (sender, receiver) = queue(queue_records, room.clone());
-        queues.push(sender);
+        let (sender, receiver) = queue(buffer_records, room.clone());
+        buffers.push(sender);
         work(receiver);
     }
-    let link = Link {
+    let fetcher = Fetcher {
         consumer: shared.consumer().to_owned(),
         source,
         patterns: shared.patterns.clone(),
         id_header: shared.options.id_header.clone(),
-        queues,
+        buffers,
         metrics: shared.metrics.clone(),
         notices: shared.notices.clone(),
-        standing,
+        status,
     };
     let (acks, health) = (shared.acks.clone(), shared.health.clone());
-    Reader::new(link, room, acks, health, shared.options.report_interval)
+    Reader::new(fetcher, room, acks, health, shared.options.report_interval)
 }
 
 /// Waits for the workers, and returns the first error among them.

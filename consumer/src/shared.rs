@@ -18,7 +18,7 @@ use crate::limits;
 use crate::metrics::Metrics;
 use crate::notices::{Notice, Notices};
 use crate::options::Options;
-use crate::outages::chance;
+use crate::outages::jitter_rng;
 use crate::postponed::Postponement;
 use crate::transaction::{Applier, describe};
 
@@ -80,7 +80,7 @@ impl<I: Inbox> Shared<I> {
     /// from the first failure, so that old records in a backlog get all their attempts.
     pub(crate) fn backoff(&self, attempts: u32, since: DateTime<Utc>) -> Option<Duration> {
         let (policy, now) = (&self.options.retry, Utc::now());
-        let next = policy.next_attempt(attempts, since, now, &mut chance())?;
+        let next = policy.next_attempt(attempts, since, now, &mut jitter_rng())?;
         Some((next - now).to_std().unwrap_or_default())
     }
 

@@ -1,6 +1,6 @@
 //! A source and an inbox in memory: to test handlers without a broker or a database.
 //!
-//! They keep the contracts of their ports, and can be told to fail.
+//! They keep the contracts of their ports, and can simulate failures.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -32,13 +32,14 @@ pub fn record(topic: &str, key: &str, payload: impl Into<Bytes>) -> Record {
     }
 }
 
-/// Which of so many workers applies `record`, counted from 0: to test handlers that wait for others.
+/// Returns the worker, counted from 0, that applies `record`. It helps to test handlers that wait
+/// for each other.
 pub fn worker_of(record: &Record, workers: usize) -> usize {
     crate::queue::worker_of(record, workers)
 }
 
 /// A source in memory. Clones are the same source. [`Source::changed`] wakes one waiting consumer
-/// at a time; others look by themselves twice a second.
+/// at a time; the others poll twice a second.
 #[derive(Clone, Default)]
 pub struct MemorySource {
     inner: Arc<Memory>,
@@ -72,7 +73,7 @@ impl MemorySource {
         Self::default()
     }
 
-    /// Appends a record to the partition it names; answers its offset.
+    /// Appends a record to the partition it names, and returns its offset.
     pub fn append(&self, mut record: Record) -> i64 {
         let offset = {
             let mut state = self.lock();
@@ -104,7 +105,7 @@ impl MemorySource {
         self.lock().committed.get(&key).copied()
     }
 
-    /// The offset behind the last record of `of`.
+    /// The offset after the last record of `of`.
     pub fn end(&self, of: &TopicPartition) -> i64 {
         let state = self.lock();
         let kept = state.partitions.get(of);
@@ -225,7 +226,7 @@ impl Source for MemorySource {
 /// same id: the second fails at commit, and is tried again.
 pub struct MemoryInbox<T> {
     state: Arc<Mutex<InboxState<T>>>,
-    /// Told after each commit.
+    /// Notified after each commit.
     commits: watch::Sender<()>,
 }
 
@@ -234,20 +235,20 @@ struct InboxState<T> {
     effects: Vec<T>,
     dead: Vec<DeadLetter>,
     outage: bool,
-    lose_next_answers: u32,
+    responses_to_lose: u32,
     report: Option<ConsumerReport>,
 }
 
 /// A record that [`MemoryInbox`] keeps as a dead letter.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DeadLetter {
-    /// The consumer that gave it up.
+    /// The consumer that dead-lettered it.
     pub consumer: String,
     /// The record.
     pub record: Record,
     /// Failed attempts.
     pub attempts: u32,
-    /// What the handler said last.
+    /// The handler's last error.
     pub error: String,
 }
 
@@ -290,7 +291,7 @@ impl<T> MemoryInbox<T> {
                 effects: Vec::new(),
                 dead: Vec::new(),
                 outage: false,
-                lose_next_answers: 0,
+                responses_to_lose: 0,
                 report: None,
             })),
             commits: watch::Sender::default(),
@@ -305,7 +306,7 @@ impl<T> MemoryInbox<T> {
         self.lock().effects.clone()
     }
 
-    /// Waits until the committed effects are as `what` says. Cancel-safe.
+    /// Waits until the committed effects satisfy `what`. Cancel-safe.
     pub async fn until(&self, what: impl Fn(&[T]) -> bool) {
         let mut commits = self.commits.subscribe();
         // The sender lives as long as this inbox: `changed` never fails.
@@ -317,7 +318,7 @@ impl<T> MemoryInbox<T> {
         self.lock().dead.clone()
     }
 
-    /// How far a consumer said last that it is.
+    /// Returns the last progress report.
     pub fn reported(&self) -> Option<ConsumerReport> {
         self.lock().report
     }
@@ -327,9 +328,9 @@ impl<T> MemoryInbox<T> {
         self.lock().outage = on;
     }
 
-    /// The next `n` commits take effect, and then fail as if the answer was lost.
+    /// The next `n` commits take effect, and then fail as if the response was lost.
     pub fn lose_answers(&self, n: u32) {
-        self.lock().lose_next_answers = n;
+        self.lock().responses_to_lose = n;
     }
 
     fn lock(&self) -> MutexGuard<'_, InboxState<T>> {
@@ -401,8 +402,8 @@ impl<T: Send + 'static> Inbox for MemoryInbox<T> {
         state.effects.append(&mut tx.effects);
         state.dead.append(&mut tx.dead);
         self.commits.send_replace(());
-        if state.lose_next_answers > 0 {
-            state.lose_next_answers -= 1;
+        if state.responses_to_lose > 0 {
+            state.responses_to_lose -= 1;
             return Err(InboxError::Outage("the response was lost".into()));
         }
         Ok(())

@@ -44,12 +44,12 @@ pub(crate) enum Failed {
     Outage(String),
     /// A handler asked to run later, with its error and the number of its records.
     Postponed(Postponement, String, usize),
-    Record(Refusal),
+    Record(RecordFailure),
 }
 
 /// A record that failed, or a batch with one in it.
 #[derive(Debug)]
-pub(crate) struct Refusal {
+pub(crate) struct RecordFailure {
     /// How many records precede it, where that is known.
     pub(crate) after: Option<usize>,
     pub(crate) permanent: bool,
@@ -181,14 +181,14 @@ impl<I: Inbox> Applier<I> {
                 return Ok((applied, next.map(|tx| Begun { tx, since })));
             }
             Ok(Err(error)) => error,
-            Err(_) => return Err(Failed::Outage(too_slow("commit"))),
+            Err(_) => return Err(Failed::Outage(timeout_error("commit"))),
         };
         // A weak inbox writes only at the commit, so its probe proves nothing.
         let is_outage = matches!(error, InboxError::Outage(_))
             && (!self.inbox.takes_back() || !self.can_apply(&ids).await);
         Err(match is_outage {
             true => Failed::Outage(describe(error)),
-            false => Failed::Record(Refusal {
+            false => Failed::Record(RecordFailure {
                 after: None,
                 permanent: false,
                 error: describe(error),
@@ -204,12 +204,12 @@ impl<I: Inbox> Applier<I> {
         let mut begun = match begun {
             Some(begun) => begun,
             None => Begun {
-                tx: in_time("begin", self.inbox.begin()).await?,
+                tx: with_timeout("begin", self.inbox.begin()).await?,
                 since: Instant::now(),
             },
         };
         let accepting = self.inbox.accept_many(&mut begun.tx, &self.consumer, ids);
-        let accepted = in_time("accept", accepting).await?;
+        let accepted = with_timeout("accept", accepting).await?;
         // A record without a result must not be skipped as a duplicate.
         let (due, got) = (ids.len(), accepted.len());
         if got != due {
@@ -245,7 +245,7 @@ impl<I: Inbox> Applier<I> {
             (Class::Transient, _) if names_inbox && !self.can_apply(ids).await => {
                 Failed::Outage(text)
             }
-            (class, _) => Failed::Record(Refusal {
+            (class, _) => Failed::Record(RecordFailure {
                 after,
                 permanent: class == Class::Permanent,
                 error: text,
@@ -254,12 +254,17 @@ impl<I: Inbox> Applier<I> {
     }
 
     /// Stores `item` as a dead letter.
-    pub(crate) async fn bury(&self, item: &Item, attempts: u32, error: &str) -> Result<(), String> {
-        let mut tx = in_time("begin", self.inbox.begin()).await?;
+    pub(crate) async fn store_dead_letter(
+        &self,
+        item: &Item,
+        attempts: u32,
+        error: &str,
+    ) -> Result<(), String> {
+        let mut tx = with_timeout("begin", self.inbox.begin()).await?;
         let (inbox, consumer) = (&self.inbox, &self.consumer);
         let keeping = inbox.dead_letter(&mut tx, consumer, &item.record, attempts, error);
-        in_time("store the dead letter", keeping).await?;
-        in_time("commit", self.inbox.commit(tx)).await
+        with_timeout("store the dead letter", keeping).await?;
+        with_timeout("commit", self.inbox.commit(tx)).await
     }
 }
 
@@ -267,13 +272,13 @@ const KEPT: &str = "the handler returned without releasing the transaction. Hint
     that it spawns, and let the HandlerTx go out of scope";
 
 /// Awaits a call of the inbox, for a limited time.
-pub(crate) async fn in_time<T>(
+pub(crate) async fn with_timeout<T>(
     what: &'static str,
     call: impl Future<Output = Result<T, InboxError>>,
 ) -> Result<T, String> {
     match timeout(limits::INBOX_TIMEOUT, call).await {
         Ok(done) => done.map_err(describe),
-        Err(_) => Err(too_slow(what)),
+        Err(_) => Err(timeout_error(what)),
     }
 }
 
@@ -282,7 +287,7 @@ pub(crate) fn describe(error: InboxError) -> String {
     HandlerError::from(error).to_string()
 }
 
-pub(crate) fn too_slow(what: &'static str) -> String {
+pub(crate) fn timeout_error(what: &'static str) -> String {
     let limit = limits::INBOX_TIMEOUT;
     format!("{what}: the inbox did not respond within {limit:?}")
 }

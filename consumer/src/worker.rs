@@ -10,18 +10,18 @@ use tokio_util::sync::CancellationToken;
 
 use crate::consumer::DeadPolicy;
 use crate::handler::DeadRecord;
-use crate::outages::{ELSEWHERE, INBOX, Outages};
+use crate::outages::{DEPENDENCY, INBOX, Outages};
 use crate::postponed::Postponement;
-use crate::queue::{Item, QueueReceiver};
+use crate::queue::{BufferReceiver, Item};
 use crate::shared::{End, Shared};
-use crate::transaction::{Applied, Begun, Failed, Refusal};
+use crate::transaction::{Applied, Begun, Failed, RecordFailure};
 
-/// Applies what comes through `queue` until `stop`.
+/// Applies what comes through `buffer` until `stop`.
 ///
-/// A transaction in flight is finished; a pause is cut short; what waits in the queue is left.
+/// A transaction in flight is finished; a pause is cut short; what waits in the buffer is left.
 pub(crate) async fn work<I: Inbox>(
     shared: Arc<Shared<I>>,
-    queue: QueueReceiver,
+    queue: BufferReceiver,
     stop: CancellationToken,
 ) -> End {
     let mut worker = Worker {
@@ -46,7 +46,7 @@ pub(crate) async fn work<I: Inbox>(
 struct Worker<I: Inbox> {
     shared: Arc<Shared<I>>,
     stop: CancellationToken,
-    queue: QueueReceiver,
+    queue: BufferReceiver,
     /// Records in the next transaction: small after a failure, growing again with success.
     size: usize,
     /// For what is applied next, without a pause before it.
@@ -77,11 +77,13 @@ impl<I: Inbox> Worker<I> {
                 self.outages.pause(wait).await?;
             }
             let (batch, rest) = items.split_at(size);
-            // A pace may have the next ones wait.
+            // A rate limit may delay the next records.
             let more = self.shared.pacer.is_none() && (!rest.is_empty() || self.queue.has_more());
             if let [item] = batch {
                 self.apply_alone(item, more).await?;
-            } else if let Err(Refusal { after, error, .. }) = self.attempt(batch, 1, more).await? {
+            } else if let Err(RecordFailure { after, error, .. }) =
+                self.attempt(batch, 1, more).await?
+            {
                 self.shared.metrics.batches_split.increment(1);
                 tracing::debug!(size, after, %error, "batch failed; splitting it");
                 self.size = after.unwrap_or(size / 2).clamp(1, size - 1);
@@ -93,22 +95,24 @@ impl<I: Inbox> Worker<I> {
         Ok(())
     }
 
-    /// Applies one record, with retries. Those after it in the queue wait.
+    /// Applies one record, with retries. Those after it in the buffer wait.
     async fn apply_alone(&mut self, item: &Item, more: bool) -> Result<(), End> {
         let (mut attempts, mut since) = (0_u32, None);
         loop {
             attempts = attempts.saturating_add(1);
             let attempt = self.attempt(std::slice::from_ref(item), attempts, more);
-            let Err(refusal) = attempt.await? else {
+            let Err(failure) = attempt.await? else {
                 return Ok(());
             };
             let since = Utc::now() - since.get_or_insert_with(Instant::now).elapsed();
             let delay = self.shared.backoff(attempts, since);
-            let Some(delay) = delay.filter(|_| !refusal.permanent) else {
-                return self.give_up(item, attempts, refusal.error).await;
+            let Some(delay) = delay.filter(|_| !failure.permanent) else {
+                return self
+                    .dead_letter_or_stop(item, attempts, failure.error)
+                    .await;
             };
             self.shared
-                .retrying(&item.record, attempts, delay, &refusal.error);
+                .retrying(&item.record, attempts, delay, &failure.error);
             let _stalled = self.queue.stall();
             self.outages.pause(delay).await?;
         }
@@ -120,7 +124,7 @@ impl<I: Inbox> Worker<I> {
         items: &[Item],
         attempt: u32,
         more: bool,
-    ) -> Result<Result<(), Refusal>, End> {
+    ) -> Result<Result<(), RecordFailure>, End> {
         loop {
             let begun = self.begun.take();
             match self.shared.applier.apply(items, attempt, begun, more).await {
@@ -130,16 +134,16 @@ impl<I: Inbox> Worker<I> {
                     self.finish(items, applied);
                     return Ok(Ok(()));
                 }
-                Err(Failed::Record(refusal)) => {
+                Err(Failed::Record(failure)) => {
                     self.outages.end_all();
-                    return Ok(Err(refusal));
+                    return Ok(Err(failure));
                 }
                 Err(Failed::Outage(error)) => self.outages.wait(INBOX, error).await?,
                 Err(Failed::Postponed(postponement, error, records)) => {
                     self.outages.end(INBOX);
                     self.shared.postponed(records, postponement, &error);
                     match postponement {
-                        Postponement::Unavailable => self.outages.wait(ELSEWHERE, error).await?,
+                        Postponement::Unavailable => self.outages.wait(DEPENDENCY, error).await?,
                         Postponement::RetryAfter(delay) => {
                             let _stalled = self.queue.stall();
                             self.outages.pause(delay).await?;
@@ -151,12 +155,22 @@ impl<I: Inbox> Worker<I> {
     }
 
     /// A record that will not be tried again: a dead letter, or the end.
-    async fn give_up(&mut self, item: &Item, attempts: u32, error: String) -> Result<(), End> {
+    async fn dead_letter_or_stop(
+        &mut self,
+        item: &Item,
+        attempts: u32,
+        error: String,
+    ) -> Result<(), End> {
         if self.shared.options.on_dead == DeadPolicy::Stop {
             return Err(self.shared.stop_at(&item.record, attempts, &error));
         }
         // Without its dead letter the record would be lost, so every error is retried.
-        while let Err(why) = self.shared.applier.bury(item, attempts, &error).await {
+        while let Err(why) = self
+            .shared
+            .applier
+            .store_dead_letter(item, attempts, &error)
+            .await
+        {
             let why = format!("store a dead letter: {why}");
             self.outages.wait(INBOX, why).await?;
         }

@@ -11,7 +11,7 @@ use outbox_tests::mysql::{Flavor, TestDb};
 use sqlx::mysql::MySqlPoolOptions;
 use tokio_util::sync::CancellationToken;
 
-use crate::world::{PATIENCE, eager};
+use crate::world::{TIMEOUT, quick_retries};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn inbox_alone_defers_and_prunes_and_accepts_a_later_outbox() {
@@ -28,7 +28,7 @@ async fn inbox_alone_defers_and_prunes_and_accepts_a_later_outbox() {
     }
     let consumer = Consumer::new(Arc::new(source), inbox)
         .name("billing")
-        .retry(eager(Some(2)))
+        .retry(quick_retries(Some(2)))
         .inbox_retention(Duration::from_secs(86_400))
         .on("orders", |record, _tx| async move {
             match record.payload == "bad" {
@@ -41,7 +41,7 @@ async fn inbox_alone_defers_and_prunes_and_accepts_a_later_outbox() {
     let only_new = "select count(*) from (select min(accepted_at) as oldest from outbox_inbox) i
         where oldest > '2002-01-01'";
     let is_done = async || Ok(db.number(only_new).await == 1);
-    until("it applies and prunes", PATIENCE, is_done)
+    until("it applies and prunes", TIMEOUT, is_done)
         .await
         .expect("done");
     stop.cancel();

@@ -21,7 +21,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::world::{PATIENCE, check, eager, filled, settled};
+use crate::world::{TIMEOUT, check, filled, quick_retries, settled};
 
 /// No constraint forbids a second application: only the inbox does.
 pub const TABLE: &str = "create table applied (
@@ -56,16 +56,20 @@ pub fn key_of(record: &Record) -> String {
     record.key.as_deref().map(text).unwrap_or_default()
 }
 
-/// A consumer that inserts each record, but for payloads that `refuse` refuses after the insert.
-fn keeper<R>(source: Arc<dyn Source>, pool: PgPool, refuse: R) -> Consumer<PostgresInbox>
+/// A consumer that inserts each record, and then fails if `reject` fails for its payload.
+fn inserting_consumer<R>(
+    source: Arc<dyn Source>,
+    pool: PgPool,
+    reject: R,
+) -> Consumer<PostgresInbox>
 where
     R: Fn(&str) -> Result<(), HandlerError> + Send + Sync + 'static,
 {
     Consumer::new(source, PostgresInbox::new(pool))
         .name("billing")
-        .retry(eager(None))
+        .retry(quick_retries(None))
         .on("orders", move |record, mut tx| {
-            let refused = refuse(&text(&record.payload));
+            let refused = reject(&text(&record.payload));
             async move {
                 sqlx::query(INSERT)
                     .bind(key_of(&record))
@@ -77,7 +81,7 @@ where
         })
 }
 
-/// Fails a call in about a hundred, of every kind there is.
+/// Fails about one call in a hundred, with every kind of error.
 fn at_random(seed: u64) -> impl Fn(&str) -> Result<(), HandlerError> + Send + Sync {
     let calls = AtomicU64::new(seed);
     move |_| {
@@ -94,7 +98,7 @@ fn at_random(seed: u64) -> impl Fn(&str) -> Result<(), HandlerError> + Send + Sy
 /// Waits until every record has an outcome. The offset also passes a record that is deferred.
 async fn finished(source: &MemorySource, pool: &PgPool) {
     settled(source, "billing").await;
-    let drained = until("nothing is deferred", PATIENCE, async || {
+    let drained = until("nothing is deferred", TIMEOUT, async || {
         let deferred = pool.fetch_optional("select from outbox.inbox_deferred limit 1");
         Ok(deferred.await?.is_none())
     });
@@ -127,7 +131,7 @@ fn run_and_crash(url: &str, source: MemorySource, seed: u64, after: usize) {
             .connect_lazy(&url)
             .expect("lazy");
         let fails = at_random(seed);
-        let consumer = keeper(Arc::new(source), pool, move |payload| {
+        let consumer = inserting_consumer(Arc::new(source), pool, move |payload| {
             counted.fetch_add(1, Ordering::Relaxed);
             fails(payload)
         });
@@ -135,7 +139,7 @@ fn run_and_crash(url: &str, source: MemorySource, seed: u64, after: usize) {
         let consumer = consumer.instance(seed.to_string());
         consumer.batch(16).run(CancellationToken::new()).await
     });
-    let limit = std::time::Instant::now() + PATIENCE;
+    let limit = std::time::Instant::now() + TIMEOUT;
     while calls.load(Ordering::Relaxed) < after as u64 {
         assert!(std::time::Instant::now() < limit, "it never got that far");
         std::thread::yield_now();
@@ -158,16 +162,16 @@ async fn crashes_redelivery_and_failing_handlers_apply_each_record_once_and_in_o
             .await
             .expect("crashed as told");
     }
-    let consumer = keeper(Arc::new(source.clone()), db.pool().clone(), at_random(seed));
+    let consumer = inserting_consumer(Arc::new(source.clone()), db.pool().clone(), at_random(seed));
     run_to_the_end(consumer.batch(64), &source, db.pool()).await;
     check(&applied(db.pool()).await, MESSAGES, &format!("seed {seed}"));
 }
 
-/// A source that takes no offsets, as if it crashed before each commit.
-struct Forgetful(MemorySource);
+/// A source that drops committed offsets, as if it crashed before each commit.
+struct DropsCommits(MemorySource);
 
 #[async_trait]
-impl Source for Forgetful {
+impl Source for DropsCommits {
     async fn partitions(
         &self,
         topics: &[TopicPattern],
@@ -199,10 +203,10 @@ async fn a_crash_between_the_transaction_and_the_offset_applies_nothing_twice() 
     let db = fresh().await;
     let source = filled(MESSAGES, 20, 1);
     for _ in 0..3 {
-        let forgetful = Arc::new(Forgetful(source.clone()));
-        let consumer = keeper(forgetful, db.pool().clone(), |_| Ok(()));
+        let forgetful = Arc::new(DropsCommits(source.clone()));
+        let consumer = inserting_consumer(forgetful, db.pool().clone(), |_| Ok(()));
         let run = tokio::spawn(consumer.run(CancellationToken::new()));
-        let limit = std::time::Instant::now() + PATIENCE;
+        let limit = std::time::Instant::now() + TIMEOUT;
         while applied(db.pool()).await.len() < MESSAGES {
             assert!(std::time::Instant::now() < limit, "not all were applied");
         }
@@ -210,7 +214,7 @@ async fn a_crash_between_the_transaction_and_the_offset_applies_nothing_twice() 
         assert!(run.await.is_err_and(|error| error.is_cancelled()));
         assert!(!source.is_settled("billing"));
     }
-    let consumer = keeper(Arc::new(source.clone()), db.pool().clone(), |_| Ok(()));
+    let consumer = inserting_consumer(Arc::new(source.clone()), db.pool().clone(), |_| Ok(()));
     run_to_the_end(consumer, &source, db.pool()).await;
     check(&applied(db.pool()).await, MESSAGES, "after three crashes");
 }
@@ -232,8 +236,8 @@ async fn two_instances_of_one_consumer_apply_each_record_once() {
             other.append(record);
         }
     }
-    let one = keeper(Arc::new(source.clone()), db.pool().clone(), |_| Ok(()));
-    let two = keeper(Arc::new(other.clone()), db.pool().clone(), |_| Ok(()));
+    let one = inserting_consumer(Arc::new(source.clone()), db.pool().clone(), |_| Ok(()));
+    let two = inserting_consumer(Arc::new(other.clone()), db.pool().clone(), |_| Ok(()));
     tokio::join!(
         run_to_the_end(one, &source, db.pool()),
         run_to_the_end(two, &other, db.pool())
@@ -257,13 +261,18 @@ async fn a_database_that_is_killed_burns_no_attempt_and_breaks_nothing() {
     let pool = PgPoolOptions::new().acquire_timeout(Duration::from_secs(1));
     let pool = pool.connect(db.url()).await.expect("connected");
     let (counted, mut calls) = watch::channel(0);
-    let consumer = keeper(Arc::new(source.clone()), pool, move |_| {
+    let consumer = inserting_consumer(Arc::new(source.clone()), pool, move |_| {
         counted.send_modify(|calls| *calls += 1);
         Ok(())
     });
     let (stop, health) = (CancellationToken::new(), consumer.health());
-    // A single attempt: any that the outage burnt would make a dead letter.
-    let run = tokio::spawn(consumer.retry(eager(Some(1))).batch(8).run(stop.clone()));
+    // With a single attempt, an outage that used one would cause a dead letter.
+    let run = tokio::spawn(
+        consumer
+            .retry(quick_retries(Some(1)))
+            .batch(8)
+            .run(stop.clone()),
+    );
     for kill in 1..=3 {
         let mark = *calls.borrow() + 50 * kill;
         tokio::select! {
@@ -271,9 +280,9 @@ async fn a_database_that_is_killed_burns_no_attempt_and_breaks_nothing() {
             () = settled(&source, "billing") => {}
         }
         server.kill9().await.expect("killed");
-        // An error is free only while the probe fails too.
+        // An error uses no attempt only while the probe fails too.
         let is_down = async || Ok(health.state() == HealthState::DatabaseUnavailable);
-        until("it notices", PATIENCE, is_down).await.expect("down");
+        until("it notices", TIMEOUT, is_down).await.expect("down");
         server.restart().await.expect("restarted");
     }
     let pool = PgPool::connect(db.url()).await.expect("connected");
@@ -298,15 +307,15 @@ async fn a_record_that_the_database_refuses_is_a_dead_letter_and_the_rest_of_its
     for n in 0..60 {
         let payload = match n {
             20 => "odd".to_owned(),
-            // Refused at commit, where nobody says which record it was.
+            // Rejected at the commit, whose error does not identify the record.
             40 => "39".to_owned(),
             n => n.to_string(),
         };
         source.append(record("orders", "k", payload));
     }
-    let consumer = keeper(Arc::new(source.clone()), db.pool().clone(), |_| Ok(()));
+    let consumer = inserting_consumer(Arc::new(source.clone()), db.pool().clone(), |_| Ok(()));
     run_to_the_end(
-        consumer.retry(eager(Some(3))).batch(256),
+        consumer.retry(quick_retries(Some(3))).batch(256),
         &source,
         db.pool(),
     )
@@ -345,7 +354,7 @@ async fn a_handler_that_swallows_a_database_error_loses_nothing() {
     let inbox = PostgresInbox::new(db.pool().clone());
     let consumer = Consumer::new(Arc::new(source.clone()), inbox)
         .name("billing")
-        .retry(eager(Some(2)))
+        .retry(quick_retries(Some(2)))
         .on("orders", |_, mut tx| async move {
             let _ = tx.execute("insert into no_such_table values (1)").await;
             Ok(())
@@ -382,7 +391,7 @@ async fn batch_handlers_that_deadlock_with_each_other_lose_nothing_and_bury_noth
         PostgresInbox::new(db.pool().clone()),
     )
     .name("billing")
-    .retry(eager(Some(50)))
+    .retry(quick_retries(Some(50)))
     .batch(10)
     .on("orders", |record, mut tx| async move {
         sqlx::query("update account set total = total + 1 where id = $1")
@@ -425,7 +434,7 @@ async fn a_consumer_that_is_held_up_says_what_waits_since_when() {
     });
     let running = tokio::spawn(consumer.run(shutdown.clone()));
     let inbox = PostgresInbox::new(db.pool().clone());
-    let told = until("it says what waits", PATIENCE, async || {
+    let told = until("it says what waits", TIMEOUT, async || {
         let standings = inbox.standings().await?;
         let waits =
             |s: &ConsumerStatus| (s.waiting, s.behind_seconds.is_some_and(|age| age >= 7_200));
@@ -434,7 +443,7 @@ async fn a_consumer_that_is_held_up_says_what_waits_since_when() {
     told.await.expect("told");
     go_on.close();
     settled(&source, "billing").await;
-    let told = until("nothing waits", PATIENCE, async || {
+    let told = until("nothing waits", TIMEOUT, async || {
         let standings = inbox.standings().await?;
         let waits = |s: &ConsumerStatus| (s.waiting, s.behind_seconds);
         Ok(standings.first().map(waits) == Some((Some(0), None)))

@@ -14,7 +14,7 @@ use sqlx::{Executor, Row};
 use tokio::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
 
-use crate::world::{PATIENCE, check, eager, filled, settled};
+use crate::world::{TIMEOUT, check, filled, quick_retries, settled};
 
 const TABLE: &str = "create table applied (n integer primary key, key text, payload text)";
 const INSERT: &str = "insert into applied (key, payload) values (?, ?)";
@@ -32,7 +32,7 @@ async fn open(dir: &std::path::Path) -> SqlitePool {
         .expect("opened")
 }
 
-fn keeper(
+fn inserting_consumer(
     source: MemorySource,
     pool: SqlitePool,
     seed: u64,
@@ -40,7 +40,7 @@ fn keeper(
 ) -> Consumer<SqliteInbox> {
     Consumer::new(Arc::new(source), SqliteInbox::new(pool))
         .name("billing")
-        .retry(eager(None))
+        .retry(quick_retries(None))
         .batch(16)
         .on("orders", move |record, mut tx| {
             let call = calls.fetch_add(1, Ordering::Relaxed);
@@ -80,7 +80,7 @@ async fn crashes_redelivery_and_failing_handlers_apply_each_record_once_and_in_o
             .expect("crashed as told");
     }
     let stop = CancellationToken::new();
-    let consumer = keeper(source.clone(), pool.clone(), seed, Arc::default());
+    let consumer = inserting_consumer(source.clone(), pool.clone(), seed, Arc::default());
     let run = tokio::spawn(consumer.run(stop.clone()));
     settled(&source, "billing").await;
     stop.cancel();
@@ -98,11 +98,11 @@ fn run_and_crash(dir: &std::path::Path, source: MemorySource, seed: u64) {
     let (counted, dir) = (calls.clone(), dir.to_owned());
     runtime.spawn(async move {
         let pool = open(&dir).await;
-        keeper(source, pool, seed, counted)
+        inserting_consumer(source, pool, seed, counted)
             .run(CancellationToken::new())
             .await
     });
-    let limit = std::time::Instant::now() + PATIENCE;
+    let limit = std::time::Instant::now() + TIMEOUT;
     let after = StdRng::seed_from_u64(seed).random_range(1..100);
     while calls.load(Ordering::Relaxed) < after {
         assert!(std::time::Instant::now() < limit, "it never got that far");

@@ -18,7 +18,7 @@ use sqlx::Executor;
 use tokio_util::sync::CancellationToken;
 
 use crate::applying_postgres::{fresh, key_of, text};
-use crate::world::{PATIENCE, check, eager};
+use crate::world::{TIMEOUT, check, quick_retries};
 
 /// A list that handlers add to.
 struct Seen<T>(Arc<Mutex<Vec<T>>>);
@@ -81,7 +81,7 @@ async fn run_until<I: Inbox>(consumer: Consumer<I>, is_done: impl Fn() -> bool) 
     let (stop, health) = (CancellationToken::new(), consumer.health());
     let running = tokio::spawn(consumer.run(stop.clone()));
     let is_over = async || Ok(running.is_finished() || is_done() && health.is_healthy());
-    until("it is done", PATIENCE, is_over).await.expect("done");
+    until("it is done", TIMEOUT, is_over).await.expect("done");
     stop.cancel();
     running.await.expect("no panic").expect("clean");
     assert_eq!(health.state(), HealthState::Stopped);
@@ -115,7 +115,10 @@ async fn batches_keep_each_key_in_order_around_failures<I: Inbox + Clone>(inbox:
             Ok(())
         })
     });
-    run_until(consumer.retry(eager(Some(3))), || seen.all().len() >= 60).await;
+    run_until(consumer.retry(quick_retries(Some(3))), || {
+        seen.all().len() >= 60
+    })
+    .await;
     check(&seen.all(), 60, "in batches");
     assert!(called.all()[0] > 1, "{:?}", called.all());
 }
@@ -178,7 +181,9 @@ async fn topic_without_a_handler_is_dead_lettered<I: Inbox + Clone>(inbox: &I) {
 async fn stop_policy_leaves_the_message_in_the_queue<I: Inbox + Clone>(inbox: &I) {
     append(inbox, "stopping", record("orders", "k", "0")).await;
     let consumer = || Consumer::without_broker(inbox.clone()).name("stopping");
-    let failing = consumer().retry(eager(Some(3))).on_dead(DeadPolicy::Stop);
+    let failing = consumer()
+        .retry(quick_retries(Some(3)))
+        .on_dead(DeadPolicy::Stop);
     let failing = failing.on("orders", |_, _| async { Err("declined".into()) });
     let stopped = failing.run(CancellationToken::new()).await;
     assert!(

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use crate::applying_postgres::{INSERT, applied, fresh, key_of, run_to_the_end, text};
-use crate::world::{PATIENCE, check, eager, filled};
+use crate::world::{TIMEOUT, check, filled, quick_retries};
 
 /// Inserts each record, and then fails if `fails` returns true for its payload and attempt.
 fn consumer(
@@ -25,7 +25,7 @@ fn consumer(
 ) -> Consumer<PostgresInbox> {
     Consumer::new(Arc::new(source.clone()), PostgresInbox::new(pool.clone()))
         .name("billing")
-        .retry(eager(Some(3)))
+        .retry(quick_retries(Some(3)))
         .on("orders", move |record, mut tx| async move {
             let payload = text(&record.payload);
             let insert = sqlx::query(INSERT).bind(key_of(&record)).bind(&payload);
@@ -137,7 +137,7 @@ async fn max_age_counts_from_the_first_failure_of_a_deferred_record() {
     let (db, source) = (fresh().await, source_of(&["bad"]));
     let policy = RetryPolicy {
         max_age: Some(Duration::from_millis(200)),
-        ..eager(None)
+        ..quick_retries(None)
     };
     let consumer = consumer(&source, db.pool(), |_, _| true).retry(policy);
     run_to_the_end(consumer, &source, db.pool()).await;
@@ -169,9 +169,11 @@ async fn inbox_retention_prunes_only_old_rows_of_its_consumer() {
     let stop = CancellationToken::new();
     let running = tokio::spawn(consumer.run(stop.clone()));
     let old = "outbox.inbox where consumer = 'billing' and accepted_at < '2002-01-01'";
-    let pruned = until("it prunes", PATIENCE, async || {
-        Ok(count(&db, old).await == 0)
-    });
+    let pruned = until(
+        "it prunes",
+        TIMEOUT,
+        async || Ok(count(&db, old).await == 0),
+    );
     pruned.await.expect("pruned");
     stop.cancel();
     running.await.expect("no panic").expect("clean");

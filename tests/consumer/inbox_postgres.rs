@@ -1,4 +1,4 @@
-//! The inbox' contract on PostgreSQL, with transactions that meet.
+//! The inbox's contract on PostgreSQL, with concurrent transactions.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use outbox_tests::postgres::TestDb;
 use sqlx::{AssertSqlSafe, Executor, PgPool, Row};
 use uuid::Uuid;
 
-use crate::world::PATIENCE;
+use crate::world::TIMEOUT;
 
 async fn fresh() -> (TestDb, PostgresInbox) {
     let db = TestDb::new().await;
@@ -28,10 +28,10 @@ async fn number(pool: &PgPool, query: &'static str) -> i64 {
 }
 
 /// Waits until a transaction of this database waits for a lock.
-async fn someone_waits(pool: &PgPool) {
+async fn lock_is_awaited(pool: &PgPool) {
     let waiting = "select count(*) from pg_stat_activity
                     where datname = current_database() and wait_event_type = 'Lock'";
-    let limit = std::time::Instant::now() + PATIENCE;
+    let limit = std::time::Instant::now() + TIMEOUT;
     while number(pool, waiting).await == 0 {
         assert!(std::time::Instant::now() < limit, "nobody ever waits");
     }
@@ -57,7 +57,7 @@ async fn a_second_transaction_with_the_same_id_waits_and_is_then_told_no() {
                 .await
         }
     });
-    someone_waits(db.pool()).await;
+    lock_is_awaited(db.pool()).await;
     assert!(!second.is_finished());
     inbox.commit(first).await.expect("committed");
     let accepted = second.await.expect("no panic").expect("asked");
@@ -82,7 +82,7 @@ async fn a_second_transaction_is_told_yes_when_the_first_rolls_back() {
             inbox.accept(&mut tx, "billing", id).await
         }
     });
-    someone_waits(db.pool()).await;
+    lock_is_awaited(db.pool()).await;
     drop(first);
     assert!(second.await.expect("no panic").expect("asked"));
 }
@@ -191,7 +191,7 @@ async fn transactions_that_follow_each_other_commit_each_for_itself() {
     let tx = inbox.commit_and_begin(tx).await.expect("committed");
     assert_eq!(accepted().await, 1);
 
-    // What is refused at the commit takes nothing with it but its own transaction.
+    // A rejected commit rolls back only its own transaction.
     let mut tx = tx.expect("begun with the commit");
     let fresh = inbox.accept(&mut tx, "billing", ids[1]).await;
     assert!(fresh.expect("asked"));
@@ -358,7 +358,7 @@ async fn pruning_forgets_old_ids_only() {
     );
 }
 
-/// As consumers in other languages forget them, who may do nothing else.
+/// Consumers in other languages prune ids this way, and have no other privilege.
 #[tokio::test]
 async fn a_dead_letter_whose_message_was_applied_since_goes_with_the_id() {
     let (db, inbox) = fresh().await;

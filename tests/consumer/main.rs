@@ -1,6 +1,6 @@
 //! The consumer on real databases: applied once, in key order, whatever breaks.
 //!
-//! - `inbox_postgres`: the inbox' contract, with transactions that meet.
+//! - `inbox_postgres`: the inbox's contract, with concurrent transactions.
 //! - `inbox_admin`: the operator's contract of an inbox, on both databases.
 //! - `applying_mysql`, `applying_postgres`, `applying_sqlite`: a consumer with handlers that write rows.
 //! - `brokerless`: a consumer of its queue in the inbox, and errors that use no attempt.

@@ -1,4 +1,5 @@
-//! A consumer of the network broker, with records so large that one answer does not hold them all.
+//! A consumer of the network broker, with records so large that one response does not hold them
+//! all.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -24,14 +25,14 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::world::PATIENCE;
+use crate::world::TIMEOUT;
 
 const TOPIC: &str = "orders.placed";
 const GROUP: &str = "billing";
 const PARTITIONS: u32 = 8;
 /// The fewer there are, the less data it takes to leave all of them behind.
 const WORKERS: usize = 2;
-/// So long one worker may take while the others wait.
+/// How long one worker may take while the others wait.
 const TURN_MAX: Duration = Duration::from_secs(10);
 /// Bytes of payload in one publication.
 const BATCH_BYTES: usize = 2 * 1024 * 1024;
@@ -140,11 +141,11 @@ impl World {
         };
         let settling = async {
             while !is_settled() {
-                // Commits of offsets are no new version: a look now and then does it.
+                // An offset commit does not change the version, so this polls.
                 let _ = timeout(Duration::from_millis(50), version.changed()).await;
             }
         };
-        timeout(PATIENCE, settling).await.expect("lag is 0 in time");
+        timeout(TIMEOUT, settling).await.expect("lag is 0 in time");
     }
 
     /// Each message was applied once, and those of a key in their order.
@@ -170,14 +171,14 @@ impl Member {
         self.run.await.expect("no panic").expect("clean");
     }
 
-    /// As a crash would end it.
+    /// Ends it as a crash would.
     async fn kill(self) {
         self.run.abort();
         let _ = self.run.await;
     }
 }
 
-/// Its number stands in a header, for a body may be empty.
+/// Its number is in a header, because the payload may be empty.
 fn message(seq: i64, key: &str, n: usize, size: usize) -> Pending {
     let number = [("n".to_owned(), n.to_string())];
     Pending {
@@ -218,12 +219,12 @@ fn read(record: &Record) -> (String, usize) {
     (String::from_utf8_lossy(key).into_owned(), n)
 }
 
-/// The broker as a source that tells how far it was read.
+/// The broker as a source that reports how far it was read.
 struct Watched {
     source: Arc<dyn Source>,
     read: watch::Sender<BTreeMap<TopicPartition, i64>>,
-    /// Nobody looks while somebody has this alone.
-    looks: Arc<RwLock<()>>,
+    /// Holding the write lock pauses the consumer's reads.
+    read_gate: Arc<RwLock<()>>,
 }
 
 #[async_trait]
@@ -232,7 +233,7 @@ impl Source for Watched {
         &self,
         topics: &[TopicPattern],
     ) -> Result<Vec<TopicPartition>, SourceError> {
-        let _look = self.looks.read().await;
+        let _open = self.read_gate.read().await;
         self.source.partitions(topics).await
     }
     async fn committed(&self, group: &str, of: &TopicPartition) -> Result<i64, SourceError> {
@@ -244,7 +245,7 @@ impl Source for Watched {
         offset: i64,
         max_bytes: usize,
     ) -> Result<Stretch, SourceError> {
-        let _look = self.looks.read().await;
+        let _open = self.read_gate.read().await;
         let stretch = self.source.fetch(from, offset, max_bytes).await?;
         self.read.send_modify(|read| {
             let furthest = read.entry(from.clone()).or_default();
@@ -263,15 +264,16 @@ impl Source for Watched {
     }
 }
 
-/// Names of keys that one of two workers applies: so many that they fill all partitions alike.
+/// Keys that one of two workers applies, enough to fill all partitions evenly.
 fn keys_of(worker: usize) -> impl Iterator<Item = String> {
     let keys = (0..4_000).map(|n| format!("k{n}"));
     let own = keys.filter(move |key| worker_of(&record(TOPIC, key, ""), WORKERS) == worker);
     own.collect::<Vec<_>>().into_iter().cycle()
 }
 
-/// A worker's queue is full by bytes or by number. So the first one's messages have 4 kB, and much is left
-/// out for it before the second one, whose messages are small, is behind as well and the reader waits.
+/// A worker's buffer is full by bytes or by number. So the first one's messages have 4 kB, and much
+/// is left out for it before the second one, whose messages are small, is behind as well and the
+/// reader waits.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_was_left_out_for_a_worker_that_waited_is_applied_while_the_others_wait() {
     const LARGE: usize = 36_000;
@@ -291,11 +293,11 @@ async fn what_was_left_out_for_a_worker_that_waited_is_applied_while_the_others_
     let source = outbox_broker_adapters::source(&world.url, GROUP).await;
     let source = source.expect("a source");
     let from = waiting.clone();
-    let looks = Arc::default();
+    let read_gate = Arc::default();
     let source = Watched {
         source,
         read,
-        looks,
+        read_gate,
     };
     let member = world.consume_from(Arc::new(source), move |record| {
         let waits = worker_of(record, WORKERS) >= from.load(Ordering::Relaxed);
@@ -309,10 +311,10 @@ async fn what_was_left_out_for_a_worker_that_waited_is_applied_while_the_others_
     });
     let far = (LARGE + SMALL) as i64 / 3;
     let left_out = reading.wait_for(|read| read.values().sum::<i64>() >= far);
-    let left_out = timeout(PATIENCE, left_out).await;
+    let left_out = timeout(TIMEOUT, left_out).await;
     drop(left_out.expect("it reads on").expect("it runs"));
     waiting.store(1, Ordering::Relaxed);
-    // If it never gets there, the ledger in the end says what is missing.
+    // After a timeout, the final check reports what is missing.
     let _ = timeout(TURN_MAX, well.wait_for(|&well| well >= LARGE / 3)).await;
     waiting.store(WORKERS, Ordering::Relaxed);
     world.settled().await;
@@ -379,7 +381,7 @@ async fn members_that_come_and_go_with_moody_handlers_apply_records_of_every_siz
     world.check(&hint);
 }
 
-/// Nobody tells consumers: they stand at offsets that the new topic has, too.
+/// Consumers are not notified, and their offsets also exist in the new topic.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_topic_that_is_deleted_and_made_again_is_applied_from_its_first_record() {
     let messages = |count| (0..count).map(|n| (format!("k{}", n % 40), 10));
@@ -390,16 +392,16 @@ async fn a_topic_that_is_deleted_and_made_again_is_applied_from_its_first_record
             true => outbox_broker_adapters::source(&world.url, GROUP).await,
             false => Ok(Arc::new(LogSource::new(log.clone())) as Arc<dyn Source>),
         };
-        let looks = Arc::new(RwLock::default());
+        let read_gate = Arc::new(RwLock::default());
         let source = Watched {
             source: source.expect("a source"),
             read: watch::Sender::default(),
-            looks: looks.clone(),
+            read_gate: read_gate.clone(),
         };
         world.publish(messages(400)).await;
         let member = world.consume_from(Arc::new(source), |_| async { Ok(()) });
         world.settled().await;
-        let unseen = looks.write().await;
+        let unseen = read_gate.write().await;
         log.delete_topic(TOPIC).await.expect("deleted");
         world.publish(messages(800)).await;
         drop(unseen);

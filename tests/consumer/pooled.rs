@@ -14,12 +14,12 @@ use sqlx::postgres::{PgPool, PgPoolOptions};
 use uuid::Uuid;
 
 use crate::applying_postgres::{APPLIED, INSERT, TABLE, run_to_the_end};
-use crate::world::{check, eager, filled};
+use crate::world::{check, filled, quick_retries};
 
 /// Server connections of the pooler: fewer than its clients, so that they must share.
 const CONNECTIONS: u32 = 3;
 
-/// A migrated inbox behind a pooler; `None`, with a word on standard error, on a machine that has
+/// A migrated inbox behind a pooler; `None`, with a note on standard error, on a machine that has
 /// no PgBouncer.
 async fn pooled() -> Option<(TestDb, PgBouncer, PgPool)> {
     let Some(program) = PgBouncer::program() else {
@@ -52,7 +52,7 @@ async fn a_consumer_behind_a_pooler_applies_each_record_once_and_in_order() {
         .name("billing")
         .workers(6)
         .batch(4)
-        .retry(eager(Some(3)))
+        .retry(quick_retries(Some(3)))
         .on("orders", |record, mut tx| async move {
             let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
             sqlx::query(INSERT)

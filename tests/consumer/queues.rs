@@ -15,9 +15,9 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use crate::world::PATIENCE;
+use crate::world::TIMEOUT;
 
-/// Has one message, and tells when it is settled.
+/// Has one message, and signals when it is settled.
 struct Single {
     message: Mutex<Option<Opened>>,
     settled: CancellationToken,
@@ -41,8 +41,8 @@ impl Queue for Single {
     }
 }
 
-/// One process of a consumer, from its start to its end: it gives the only message up.
-async fn give_up<I: Inbox + Clone>(inbox: &I, id: Option<Uuid>) {
+/// One process of a consumer, from its start to its end: it dead-letters the only message.
+async fn dead_letter<I: Inbox + Clone>(inbox: &I, id: Option<Uuid>) {
     let settled = CancellationToken::new();
     let queue = Single {
         message: Mutex::new(Some(Opened {
@@ -57,14 +57,14 @@ async fn give_up<I: Inbox + Clone>(inbox: &I, id: Option<Uuid>) {
             Err::<(), _>(HandlerError::permanent("no such account"))
         });
     let run = consumer.run(settled);
-    let run = timeout(PATIENCE, run).await.expect("settled in time");
+    let run = timeout(TIMEOUT, run).await.expect("settled in time");
     run.expect("a clean end");
 }
 
 /// Two messages with an id and two without: each has a letter, though each was the first delivery of its process.
-async fn give_up_four<I: Inbox + Clone>(inbox: &I) -> DeadLetterFilter {
+async fn dead_letter_four<I: Inbox + Clone>(inbox: &I) -> DeadLetterFilter {
     for id in [Some(Uuid::now_v7()), Some(Uuid::now_v7()), None, None] {
-        give_up(inbox, id).await;
+        dead_letter(inbox, id).await;
     }
     DeadLetterFilter {
         consumer: None,
@@ -79,7 +79,7 @@ async fn no_dead_letter_takes_the_place_of_another_one_of_an_earlier_process() {
     let db = TestDb::new().await;
     let inbox = PostgresInbox::new(db.pool().clone());
     inbox.migrate().await.expect("migrated");
-    let all = give_up_four(&inbox).await;
+    let all = dead_letter_four(&inbox).await;
     let letters = inbox.dead_letters(&all).await.expect("read");
     assert_eq!(letters.len(), 4, "{letters:?}");
 }
@@ -90,7 +90,7 @@ async fn no_dead_letter_takes_the_place_of_another_one_in_sqlite() {
     let pool = outbox_sqlite::pool(&dir.path().join("consumer.db")).await;
     let inbox = SqliteInbox::new(pool.expect("opened"));
     inbox.migrate().await.expect("migrated");
-    let all = give_up_four(&inbox).await;
+    let all = dead_letter_four(&inbox).await;
     let letters = inbox.dead_letters(&all).await.expect("read");
     assert_eq!(letters.len(), 4, "{letters:?}");
 }

@@ -17,7 +17,7 @@ use sqlx::{Executor, PgPool, Row};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::world::PATIENCE;
+use crate::world::TIMEOUT;
 
 const ORDERS: i64 = 50;
 
@@ -83,7 +83,8 @@ async fn charge(client: &Client, payments: &str, record: &Record) -> Result<(), 
     Ok(())
 }
 
-/// Runs `deliver` for everything twice and at once, again and again until each call has answered `Ok`.
+/// Runs `deliver` for everything twice and at once, again and again until each call has returned
+/// `Ok`.
 async fn deliver_twice<T, F>(
     all: impl IntoIterator<Item = T>,
     deliver: impl Fn(T) -> F + Clone + Send + 'static,
@@ -98,7 +99,7 @@ async fn deliver_twice<T, F>(
             deliveries.spawn(async move { while deliver(message.clone()).await.is_err() {} });
         }
     }
-    let all = timeout(PATIENCE, deliveries.join_all()).await;
+    let all = timeout(TIMEOUT, deliveries.join_all()).await;
     all.expect("everything is delivered in time");
 }
 
@@ -157,7 +158,7 @@ async fn a_version_makes_each_change_once_and_in_order() {
     assert_eq!((left.get(0), left.get(1)), (1000 - 3 * ORDERS, ORDERS));
 }
 
-/// A payment provider as they come: what was charged, by idempotency key.
+/// A typical payment provider: the charges by idempotency key.
 type Charges = Arc<Mutex<BTreeMap<String, i64>>>;
 
 async fn take(

@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::applying_postgres::run_to_the_end;
-use crate::world::PATIENCE;
+use crate::world::TIMEOUT;
 
 const QUOTES: &str =
     "create table quote (instance text, item bigint, price bigint, in_time boolean)";
@@ -68,8 +68,8 @@ impl World {
         }
     }
 
-    /// An instance of the service that asks. It keeps each reply, whether somebody waits for it or not.
-    fn asker(&mut self, instance: &'static str) -> Replies {
+    /// An instance of the requesting service. It stores each reply, even if no task waits for it.
+    fn requester(&mut self, instance: &'static str) -> Replies {
         let topic = format!("quotes.replies.{instance}");
         let replies = Replies::on(&*topic);
         let handed = replies.clone();
@@ -132,7 +132,7 @@ async fn store(db: &TestDb) -> PostgresStore {
     PostgresStore::connect(options).await.expect("connected")
 }
 
-/// The service that answers: everything costs ten times its number.
+/// The service that replies: everything costs ten times its number.
 fn quotes(source: Arc<dyn Source>, pool: PgPool) -> Consumer<PostgresInbox> {
     let outbox = Outbox::default();
     let consumer = Consumer::new(source, PostgresInbox::new(pool)).name("billing");
@@ -165,20 +165,20 @@ async fn replies_come_back_to_the_instance_that_asked_and_late_ones_are_kept() {
     const ITEMS: i64 = 20;
     let mut world = World::start().await;
     let pool = world.db.pool().clone();
-    let (a, b) = (world.asker("a"), world.asker("b"));
-    // Nobody answers yet.
+    let (a, b) = (world.requester("a"), world.requester("b"));
+    // The replying service is not running yet.
     let early = ask(&pool, &a, 0).await;
     assert!(early.within(Duration::from_millis(10)).await.is_none());
     world.answer();
     let late = [("a".to_owned(), 0)];
-    let kept = until("the late reply is kept", PATIENCE, async || {
+    let kept = until("the late reply is kept", TIMEOUT, async || {
         Ok(world.late().await == late)
     });
     kept.await.expect("kept");
     for item in 1..=ITEMS {
         let waiting = [ask(&pool, &a, item).await, ask(&pool, &b, -item).await];
         for (waiting, item) in waiting.into_iter().zip([item, -item]) {
-            let reply = waiting.within(PATIENCE).await.expect("it is answered");
+            let reply = waiting.within(TIMEOUT).await.expect("it is answered");
             let quote: (i64, i64) = reply.json().expect("a quote");
             assert_eq!(quote, (item, 10 * item));
         }
@@ -191,9 +191,9 @@ async fn a_reply_to_a_process_that_is_gone_is_read_by_its_next_run() {
     let mut world = World::start().await;
     world.answer();
     drop(ask(world.db.pool(), &Replies::on("quotes.replies.a"), 7).await);
-    world.asker("a");
+    world.requester("a");
     let late = [("a".to_owned(), 7)];
-    let kept = until("the next run has the reply", PATIENCE, async || {
+    let kept = until("the next run has the reply", TIMEOUT, async || {
         Ok(world.late().await == late)
     });
     kept.await.expect("kept");

@@ -9,8 +9,8 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::timeout;
 
-/// How long anything may take before a test gives up waiting.
-pub const PATIENCE: Duration = Duration::from_secs(120);
+/// The timeout of every wait in these tests.
+pub const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// `messages` messages of `keys` keys over three partitions, one in ten of them there twice. The
 /// payload counts up within its key.
@@ -34,14 +34,14 @@ pub fn filled(messages: usize, keys: i32, seed: u64) -> MemorySource {
 /// Waits until `consumer` has committed everything that is at the source.
 ///
 /// # Panics
-/// After [`PATIENCE`].
+/// After [`TIMEOUT`].
 pub async fn settled(source: &MemorySource, consumer: &str) {
-    let settled = timeout(PATIENCE, source.settled(consumer)).await;
+    let settled = timeout(TIMEOUT, source.settled(consumer)).await;
     settled.expect("everything is settled in time");
 }
 
 /// Quick retries.
-pub fn eager(attempts: Option<u32>) -> RetryPolicy {
+pub fn quick_retries(attempts: Option<u32>) -> RetryPolicy {
     RetryPolicy {
         initial: Duration::from_millis(1),
         max: Duration::from_millis(5),

@@ -46,7 +46,7 @@ pub async fn headers_cannot_change_id_topic_or_key<D: Database>(stand: &InboxSta
 pub async fn full_queue_is_no_outage_and_resumes<D: Database>(stand: &InboxStand<D>) {
     let broker = stand.broker("slow").await;
     let (mut rest, mut queued) = (messages("orders", 1, 12_000, 400), 0);
-    // Without patience, each call tries one part.
+    // With a zero timeout, each call tries one part.
     loop {
         let mut batch = batch("slow", 1, rest.clone());
         batch.patience = Duration::ZERO;

@@ -1,4 +1,4 @@
-//! What the stands of both databases share.
+//! The fixture that both databases share.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -39,7 +39,7 @@ pub trait Database: Server + Sized + 'static {
 pub struct InboxStand<D> {
     pub database: D,
     proxy: Proxy,
-    /// Nobody consumes, so the cases move on to another consumer before its queue is full.
+    /// No consumer runs, so the cases move on to another consumer before its queue is full.
     consumer: AtomicUsize,
 }
 

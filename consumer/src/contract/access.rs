@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use crate::error::ConsumerError;
 use crate::outages::{INBOX, Outages};
 use crate::shared::{End, Shared};
-use crate::transaction::in_time;
+use crate::transaction::with_timeout;
 
 /// Waits for the database. Returns whether the login can call the contract's functions.
 pub(crate) async fn check<I: Inbox>(
@@ -23,7 +23,7 @@ pub(crate) async fn check<I: Inbox>(
     let consumer = shared.consumer();
     let mut outages = Outages::new(shared.clone(), stop.clone());
     let access = loop {
-        let checked = stop.run_until_cancelled(in_time("check", contract.check(consumer)));
+        let checked = stop.run_until_cancelled(with_timeout("check", contract.check(consumer)));
         match checked.await.ok_or(End::Stop)? {
             Ok(access) => break access,
             Err(error) => outages.wait(INBOX, error).await?,
@@ -61,7 +61,7 @@ pub(crate) async fn check_queue<I: Inbox>(
     let mut outages = Outages::new(shared.clone(), stop.clone());
     let has_queue = loop {
         let fetched = shared.contract().fetch_queue(consumer, process.run, "", 0);
-        let fetched = stop.run_until_cancelled(in_time("fetch", fetched));
+        let fetched = stop.run_until_cancelled(with_timeout("fetch", fetched));
         match fetched.await.ok_or(End::Stop)? {
             Ok(rows) => break rows.is_some(),
             Err(error) => outages.wait(INBOX, error).await?,

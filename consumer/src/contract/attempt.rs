@@ -12,7 +12,7 @@ use super::job::{Failure, Job};
 use crate::limits;
 use crate::postponed::Postponement;
 use crate::shared::Shared;
-use crate::transaction::{Call, HandlerFailed, describe, in_time, too_slow};
+use crate::transaction::{Call, HandlerFailed, describe, timeout_error, with_timeout};
 
 pub(super) const APPLY: u8 = b'a';
 pub(super) const DEFER: u8 = b's';
@@ -96,7 +96,7 @@ pub(super) async fn attempt<I: Inbox>(
                     return Attempt::Committed(ticket.verdicts.into_bytes(), next);
                 }
                 Ok(Err(error)) => commit_failed(error, &ticket),
-                Err(_) => Failed::new(too_slow("commit"), None),
+                Err(_) => Failed::new(timeout_error("commit"), None),
             }
         }
         Err(error) => handler_failed(shared.contract(), error, &ticket).await,
@@ -110,7 +110,7 @@ pub(super) async fn attempt<I: Inbox>(
     Attempt::Failed(failed)
 }
 
-/// The right to run a transaction.
+/// A permit to run a transaction.
 pub(super) enum Slot<Tx> {
     Free(OwnedSemaphorePermit),
     Begun(Begun<Tx>),
@@ -136,12 +136,12 @@ async fn claim<I: Inbox>(
     let references: String = jobs.iter().map(|job| job.reference.as_str()).collect();
     if started {
         let start = contract.start(consumer, &references, shared.process.run, alone);
-        in_time("start", start).await?;
+        with_timeout("start", start).await?;
     }
     let (mut tx, since) = match kept {
         Some(kept) => kept,
         None => {
-            let tx = in_time("begin", shared.applier.inbox.begin()).await?;
+            let tx = with_timeout("begin", shared.applier.inbox.begin()).await?;
             (tx, Instant::now())
         }
     };
@@ -152,7 +152,7 @@ async fn claim<I: Inbox>(
         started,
         timeout: shared.applier.attempt_timeout,
     };
-    let ticket = in_time("claim", contract.claim(&mut tx, claim)).await?;
+    let ticket = with_timeout("claim", contract.claim(&mut tx, claim)).await?;
     let is_known = |verdict| b"adfsw".contains(&verdict);
     if ticket.verdicts.len() != jobs.len() || !ticket.verdicts.bytes().all(is_known) {
         let (verdicts, count) = (&ticket.verdicts, jobs.len());
@@ -168,7 +168,7 @@ pub(super) async fn identify<I: Inbox>(shared: &Shared<I>, job: &mut Job) -> Res
     if job.needs_id {
         let (consumer, created) = (shared.consumer(), job.record.timestamp.timestamp_millis());
         let id = shared.contract().identify(consumer, job.id, created);
-        job.identify(consumer, in_time("identify", id).await?);
+        job.identify(consumer, with_timeout("identify", id).await?);
     }
     Ok(())
 }

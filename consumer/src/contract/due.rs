@@ -17,7 +17,7 @@ use super::reference::lane_of;
 use crate::limits;
 use crate::outages::{INBOX, Outages};
 use crate::shared::{End, Shared};
-use crate::transaction::in_time;
+use crate::transaction::with_timeout;
 
 /// The longest time between two polls, which renew leases of 5 s.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -179,12 +179,12 @@ impl<I: Inbox> Poller<I> {
                 let rows = contract.fetch_queue(consumer, process.run, &held, room as u32);
                 let missing =
                     "inbox_fetch, or the privilege on it, is gone. Hint: run outbox migrate";
-                in_time("fetch", rows)
+                with_timeout("fetch", rows)
                     .await?
                     .ok_or_else(|| missing.to_owned())
             }
             (false, 0) => Ok(Vec::new()),
-            (false, _) => in_time("fetch", contract.due(consumer)).await,
+            (false, _) => with_timeout("fetch", contract.due(consumer)).await,
         }
     }
 

@@ -62,7 +62,7 @@ pub(super) struct Failure {
 }
 
 impl Failure {
-    /// Of a job that cannot run.
+    /// The failure of a job that cannot run.
     pub(super) fn permanent(error: String) -> Self {
         Self {
             error,

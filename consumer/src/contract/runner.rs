@@ -15,19 +15,19 @@ use tokio_util::sync::CancellationToken;
 use super::attempt::{APPLY, Attempt, Begun, DEFER, FINAL, Failed, Slot, WAITS, attempt};
 use super::job::{Failure, Job, Origin};
 use crate::consumer::DeadPolicy;
-use crate::outages::{ELSEWHERE, INBOX, Outages, outage_pause};
+use crate::outages::{DEPENDENCY, INBOX, Outages, outage_pause};
 use crate::postponed::Postponement;
-use crate::queue::QueueReceiver;
+use crate::queue::BufferReceiver;
 use crate::shared::{End, Shared};
 use deferring::Reason;
 
 /// The longest wait in memory. A later instant could overflow.
 const WAIT_MAX: Duration = Duration::from_secs(365 * 86_400);
 
-/// Applies what comes from the broker through `queue` until `stop`.
+/// Applies what comes from the broker through `buffer` until `stop`.
 pub(crate) async fn work<I: Inbox>(
     shared: Arc<Shared<I>>,
-    queue: QueueReceiver,
+    queue: BufferReceiver,
     stop: CancellationToken,
 ) -> End {
     let mut runner = Runner::new(shared.clone(), stop.clone());
@@ -83,7 +83,7 @@ struct Runner<I: Inbox> {
     shared: Arc<Shared<I>>,
     stop: CancellationToken,
     /// Where its jobs come from, unless they come from the lanes.
-    queue: Option<QueueReceiver>,
+    queue: Option<BufferReceiver>,
     /// Jobs in the next transaction: one after a failure, and twice as many after a success.
     size: usize,
     begun: Option<Begun<I::Tx>>,
@@ -199,7 +199,7 @@ impl<I: Inbox> Runner<I> {
                 }
                 // It may also just wait for its turn, so it must use no attempt.
                 (_, Some(doubt)) if self.queue.is_none() && shared.process.has_queue() => {
-                    let reason = Reason::Blameless(&doubt, Duration::ZERO);
+                    let reason = Reason::Delayed(&doubt, Duration::ZERO);
                     self.defer(jobs, 0, reason).await?;
                 }
                 (_, Some(doubt)) => self.defer(jobs, 0, Reason::Failed(&doubt)).await?,
@@ -246,8 +246,8 @@ impl<I: Inbox> Runner<I> {
         {
             self.outages.end(INBOX);
             let call = &failed.claimed[..call];
-            // Without `inbox_requeue`, resolving a doubt uses an attempt. The next claim would do
-            // that whenever `inbox_due` has the row locked.
+            // Without `inbox_requeue`, checking a suspected commit uses an attempt. The next claim
+            // would do that whenever `inbox_due` has the row locked.
             if failed.is_rolled_back && !shared.process.has_queue() {
                 call.iter().for_each(|&at| jobs[at].doubt = None);
             }
@@ -269,7 +269,7 @@ impl<I: Inbox> Runner<I> {
         }
     }
 
-    /// Has the jobs of one `call` wait without using an attempt.
+    /// Makes the jobs of one `call` wait without using an attempt.
     async fn postpone(
         &mut self,
         jobs: &mut VecDeque<Job>,
@@ -286,7 +286,7 @@ impl<I: Inbox> Runner<I> {
         let first = &mut jobs[call[0]];
         if postponement == Postponement::Unavailable {
             if holds_worker {
-                return self.outages.wait(ELSEWHERE, failure.error.clone()).await;
+                return self.outages.wait(DEPENDENCY, failure.error.clone()).await;
             }
             first.outages = first.outages.saturating_add(1);
             let unavailable = &shared.process.unavailable;
@@ -361,7 +361,7 @@ impl<I: Inbox> Runner<I> {
 
     /// Pauses, and lets the reader continue without this worker.
     async fn stall(&mut self, time: Duration) -> Result<(), End> {
-        let _stalled = self.queue.as_ref().map(QueueReceiver::stall);
+        let _stalled = self.queue.as_ref().map(BufferReceiver::stall);
         self.outages.pause(time).await
     }
 

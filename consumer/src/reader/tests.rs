@@ -1,4 +1,4 @@
-//! The reader against workers that a test plays: what is left out comes later, in order.
+//! The reader with simulated workers: records that are left out arrive later, in order.
 
 use std::sync::Arc;
 
@@ -6,10 +6,10 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use tokio::sync::{Notify, watch};
 
-use super::{Link, Partition};
+use super::{Fetcher, Partition};
 use crate::metrics::Metrics;
 use crate::notices::Notices;
-use crate::queue::{Item, QueueReceiver, Stall, queue, worker_of};
+use crate::queue::{BufferReceiver, Item, Stall, queue, worker_of};
 use crate::testing::{MemorySource, record};
 
 const WORKERS: usize = 3;
@@ -23,9 +23,9 @@ enum Step {
     Append(u8),
     /// The reader has a turn.
     Read,
-    /// A worker takes up to so many records, and is done with them.
+    /// A worker takes and finishes up to this many records.
     Work { worker: usize, records: usize },
-    /// A worker begins, or ends, to wait for a retry.
+    /// A worker starts or stops waiting for a retry.
     Stall { worker: usize, on: bool },
 }
 
@@ -38,13 +38,13 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// A reader with one partition, and the workers' ends of its queues.
-struct Stage {
+/// A reader with one partition, and the workers' ends of its buffers.
+struct Fixture {
     source: MemorySource,
     payload: Bytes,
-    link: Link,
+    fetcher: Fetcher,
     partition: Partition,
-    queues: Vec<QueueReceiver>,
+    buffers: Vec<BufferReceiver>,
     stalls: Vec<Option<Stall>>,
     /// The worker of each record, by offset.
     due: Vec<usize>,
@@ -52,29 +52,29 @@ struct Stage {
     got: Vec<Vec<i64>>,
 }
 
-impl Stage {
-    fn new(queue_records: usize) -> Self {
+impl Fixture {
+    fn new(buffer_records: usize) -> Self {
         let room = Arc::new(Notify::new());
-        let (senders, queues) = (0..WORKERS)
-            .map(|_| queue(queue_records, room.clone()))
+        let (senders, buffers) = (0..WORKERS)
+            .map(|_| queue(buffer_records, room.clone()))
             .unzip();
         let source = MemorySource::new();
-        let link = Link {
+        let fetcher = Fetcher {
             consumer: "test".to_owned(),
             source: Arc::new(source.clone()),
             patterns: vec!["*".parse().expect("a pattern")],
             id_header: None,
-            queues: senders,
+            buffers: senders,
             metrics: Arc::new(Metrics::new("test")),
             notices: Notices::new("test", Vec::new()).0,
-            standing: watch::Sender::default(),
+            status: watch::Sender::default(),
         };
         Self {
             source,
             payload: Bytes::from(vec![0; PAYLOAD]),
-            link,
+            fetcher,
             partition: Partition::new(record("orders", "", "").partition, 0, 0),
-            queues,
+            buffers,
             stalls: (0..WORKERS).map(|_| None).collect(),
             due: Vec::new(),
             got: vec![Vec::new(); WORKERS],
@@ -90,14 +90,14 @@ impl Stage {
             }
             Step::Read => {
                 if !self.due.is_empty() {
-                    self.link.read(&mut self.partition).await;
+                    self.fetcher.read(&mut self.partition).await;
                 }
             }
             Step::Work { worker, records } => {
                 self.work(worker, records).await;
             }
             Step::Stall { worker, on } => {
-                self.stalls[worker] = on.then(|| self.queues[worker].stall());
+                self.stalls[worker] = on.then(|| self.buffers[worker].stall());
             }
         }
     }
@@ -105,7 +105,7 @@ impl Stage {
     async fn work(&mut self, worker: usize, records: usize) -> usize {
         let items: Vec<Item> = tokio::select! {
             biased;
-            items = self.queues[worker].next(records) => items,
+            items = self.buffers[worker].next(records) => items,
             () = async {} => Vec::new(),
         };
         for item in &items {
@@ -126,11 +126,11 @@ impl Stage {
         }
     }
 
-    /// Lets everybody go on until nothing moves.
+    /// Runs the reader and the workers until none makes progress.
     async fn settle(&mut self) {
         self.stalls.iter_mut().for_each(|stall| *stall = None);
         loop {
-            let mut moved = self.link.read(&mut self.partition).await;
+            let mut moved = self.fetcher.read(&mut self.partition).await;
             for worker in 0..WORKERS {
                 moved |= self.work(worker, usize::MAX).await > 0;
             }
@@ -144,25 +144,25 @@ impl Stage {
 proptest! {
     #[test]
     fn each_worker_gets_each_of_its_records_once_and_in_order(
-        queue_records in 1usize..6, steps in prop::collection::vec(step(), 0..150)
+        buffer_records in 1usize..6, steps in prop::collection::vec(step(), 0..150)
     ) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
         runtime.block_on(async {
-            let mut stage = Stage::new(queue_records);
+            let mut fixture = Fixture::new(buffer_records);
             for step in steps {
-                stage.take(step).await;
-                stage.check_next();
+                fixture.take(step).await;
+                fixture.check_next();
             }
-            if !stage.due.is_empty() {
-                stage.settle().await;
+            if !fixture.due.is_empty() {
+                fixture.settle().await;
             }
-            stage.check_next();
+            fixture.check_next();
             for worker in 0..WORKERS {
-                let due = (0i64..).zip(&stage.due).filter(|(_, due)| **due == worker);
+                let due = (0i64..).zip(&fixture.due).filter(|(_, due)| **due == worker);
                 let due: Vec<i64> = due.map(|(offset, _)| offset).collect();
-                assert_eq!(stage.got[worker], due, "worker {worker}");
+                assert_eq!(fixture.got[worker], due, "worker {worker}");
             }
-            assert_eq!(stage.partition.progress.lock().next(), stage.due.len() as i64);
+            assert_eq!(fixture.partition.progress.lock().next(), fixture.due.len() as i64);
         });
     }
 }

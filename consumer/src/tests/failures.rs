@@ -11,14 +11,14 @@ async fn a_failing_record_is_retried_while_its_key_waits_and_others_go_on() {
     let world = World::default();
     let healed = Arc::new(AtomicBool::new(false));
     world.append("bad", "poison");
-    // More than a queue holds, so that the reader has to leave records out and read them again.
+    // More than a buffer holds, so that the reader has to leave records out and read them again.
     let followers = limits::QUEUE_RECORDS_MAX * 2 + 100;
     for n in 0..followers {
         world.append("bad", &format!("{n}"));
         world.append("good", &format!("{n}"));
     }
     let heal = healed.clone();
-    let consumer = world.keeper(move |payload| match payload {
+    let consumer = world.storing(move |payload| match payload {
         "poison" if !heal.load(Ordering::Relaxed) => Err("not yet".into()),
         _ => Ok(()),
     });
@@ -58,7 +58,7 @@ async fn with_every_worker_stalled_the_reader_waits_and_nothing_is_lost() {
         world.append(&format!("k{}", n % 50), &n.to_string());
     }
     let heal = healed.clone();
-    let consumer = world.keeper(move |_| match heal.load(Ordering::Relaxed) {
+    let consumer = world.storing(move |_| match heal.load(Ordering::Relaxed) {
         false => Err("not yet".into()),
         true => Ok(()),
     });
@@ -80,7 +80,7 @@ async fn exhausted_attempts_make_a_dead_letter_and_the_key_goes_on() {
     for payload in ["a", "poison", "b"] {
         world.append("k", payload);
     }
-    let run = Run::start(world.keeper(|payload| match payload {
+    let run = Run::start(world.storing(|payload| match payload {
         "poison" => Err("no good".into()),
         _ => Ok(()),
     }));
@@ -109,7 +109,7 @@ async fn a_permanent_error_and_an_unreadable_body_are_dead_at_once() {
 
     let world = World::default();
     world.append("k", "a");
-    let run = Run::start(world.keeper(|_| Err(HandlerError::permanent("never"))));
+    let run = Run::start(world.storing(|_| Err(HandlerError::permanent("never"))));
     soon(world.settled()).await;
     run.stop().await.expect("clean");
     assert_eq!(world.inbox.dead()[0].attempts, 1);
@@ -126,11 +126,11 @@ async fn under_the_stop_policy_the_consumer_ends_and_the_next_run_starts_with_th
     for payload in ["a", "poison", "b"] {
         world.append("k", payload);
     }
-    let refuse = |payload: &str| match payload {
+    let reject = |payload: &str| match payload {
         "poison" => Err("no good".into()),
         _ => Ok(()),
     };
-    let run = Run::start(world.keeper(refuse).on_dead(DeadPolicy::Stop));
+    let run = Run::start(world.storing(reject).on_dead(DeadPolicy::Stop));
     let error = soon(run.task)
         .await
         .expect("no panic")
@@ -147,7 +147,7 @@ async fn under_the_stop_policy_the_consumer_ends_and_the_next_run_starts_with_th
         (vec!["a".to_owned()], 0)
     );
 
-    let run = Run::start(world.keeper(|_| Ok(())));
+    let run = Run::start(world.storing(|_| Ok(())));
     soon(world.settled()).await;
     run.stop().await.expect("clean");
     assert_eq!(world.payloads(), ["a", "poison", "b"]);
@@ -158,7 +158,7 @@ async fn a_panic_in_a_handler_is_a_failed_attempt() {
     let world = World::default();
     world.append("k", "boom");
     world.append("k", "a");
-    let run = Run::start(world.keeper(|payload| match payload {
+    let run = Run::start(world.storing(|payload| match payload {
         "boom" => panic!("with a reason"),
         _ => Ok(()),
     }));
@@ -224,7 +224,7 @@ async fn in_a_batch_only_the_failing_record_burns_attempts() {
     for n in 0..100 {
         world.append("k", if n == 41 { "poison" } else { "fine" });
     }
-    let consumer = world.keeper(|payload| match payload {
+    let consumer = world.storing(|payload| match payload {
         "poison" => Err("no good".into()),
         _ => Ok(()),
     });
@@ -311,7 +311,7 @@ async fn healthy_handler_runs_again_for_the_failure_of_another_only_after_opting
             world.append("k", payload);
         }
         let count = calls.clone();
-        let consumer = world.keeper(move |payload| {
+        let consumer = world.storing(move |payload| {
             count.fetch_add(u32::from(payload == "fine"), Ordering::Relaxed);
             match payload {
                 "poison" => Err("no good".into()),
@@ -335,7 +335,7 @@ async fn retry_after_waits_that_long_in_memory_and_uses_no_attempt() {
     let (world, calls) = (World::default(), AtomicU32::new(0));
     world.append("k", "a");
     let delay = Duration::from_secs(100);
-    let consumer = world.keeper(move |_| match calls.fetch_add(1, Ordering::Relaxed) {
+    let consumer = world.storing(move |_| match calls.fetch_add(1, Ordering::Relaxed) {
         0 | 1 => Err(HandlerError::retry_after(delay, "busy")),
         _ => Ok(()),
     });

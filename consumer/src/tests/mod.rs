@@ -41,14 +41,14 @@ impl World {
             .retry(policy(3))
     }
 
-    /// A consumer that keeps what it is given, but for payloads that `refuse` refuses.
-    fn keeper<R>(&self, refuse: R) -> Consumer<Inbox>
+    /// A consumer that stores each record, unless `reject` fails for its payload.
+    fn storing<R>(&self, reject: R) -> Consumer<Inbox>
     where
         R: Fn(&str) -> Result<(), crate::HandlerError> + Send + Sync + 'static,
     {
         self.consumer().on("orders", move |record, mut tx| {
             let effect = effect_of(&record);
-            let refused = refuse(&effect.1);
+            let refused = reject(&effect.1);
             async move {
                 tx.push(effect);
                 refused
@@ -104,7 +104,7 @@ impl Run {
         self.task.await.expect("no panic")
     }
 
-    /// As a crash would end it.
+    /// Ends it as a crash would.
     async fn kill(self) {
         self.task.abort();
         let _ = self.task.await;

@@ -1,4 +1,5 @@
-//! Offsets: committed behind the lowest unfinished record, at a stop, and when the log moved.
+//! Offset commits: up to the lowest unfinished record, at shutdown, and after the broker log
+//! changed.
 
 use std::sync::Arc;
 
@@ -102,7 +103,7 @@ async fn a_crash_between_the_transaction_and_the_offset_applies_nothing_twice() 
     for n in 0..50 {
         world.append("k", &n.to_string());
     }
-    let run = Run::start(world.keeper(|_| Ok(())));
+    let run = Run::start(world.storing(|_| Ok(())));
     until(|| world.payloads().len() == 50, || "all effects".to_owned()).await;
     assert_eq!(
         world.source.committed_offset("billing", &orders()),
@@ -110,7 +111,7 @@ async fn a_crash_between_the_transaction_and_the_offset_applies_nothing_twice() 
         "no offset yet"
     );
     run.kill().await;
-    let run = Run::start(world.keeper(|_| Ok(())));
+    let run = Run::start(world.storing(|_| Ok(())));
     soon(world.settled()).await;
     run.stop().await.expect("clean");
     assert_eq!(world.payloads().len(), 50);
@@ -122,14 +123,14 @@ async fn a_consumer_slower_than_retention_goes_on_at_the_first_record_held() {
     for n in 0..10 {
         world.append("k", &n.to_string());
     }
-    let run = Run::start(world.keeper(|_| Ok(())));
+    let run = Run::start(world.storing(|_| Ok(())));
     soon(world.settled()).await;
     run.stop().await.expect("clean");
     for n in 10..20 {
         world.append("k", &n.to_string());
     }
     world.source.retain_from(&orders(), 15);
-    let run = Run::start(world.keeper(|_| Ok(())));
+    let run = Run::start(world.storing(|_| Ok(())));
     soon(world.settled()).await;
     run.stop().await.expect("clean");
     let expected: Vec<String> = (0..10).chain(15..20).map(|n| n.to_string()).collect();
@@ -142,26 +143,29 @@ async fn a_log_that_was_made_anew_is_read_from_its_start() {
     for n in 0..10 {
         world.append("k", &n.to_string());
     }
-    let run = Run::start(world.keeper(|_| Ok(())));
+    let run = Run::start(world.storing(|_| Ok(())));
     soon(world.settled()).await;
     run.stop().await.expect("clean");
     // The same offsets were committed at a source that holds less now.
-    let anew = World {
+    let restored = World {
         source: MemorySource::new(),
         inbox: world.inbox.clone(),
     };
-    anew.append("k", "new");
+    restored.append("k", "new");
     let committed = [(orders(), 10)];
-    outbox_core::Source::commit(&anew.source, "billing", &committed)
+    outbox_core::Source::commit(&restored.source, "billing", &committed)
         .await
         .expect("stored");
-    let run = Run::start(anew.keeper(|_| Ok(())));
-    let last = || anew.payloads().last().cloned();
+    let run = Run::start(restored.storing(|_| Ok(())));
+    let last = || restored.payloads().last().cloned();
     until(
         || last().as_deref() == Some("new"),
         || "the new record".to_owned(),
     )
     .await;
     run.stop().await.expect("clean");
-    assert_eq!(anew.source.committed_offset("billing", &orders()), Some(1));
+    assert_eq!(
+        restored.source.committed_offset("billing", &orders()),
+        Some(1)
+    );
 }

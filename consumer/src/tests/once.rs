@@ -1,4 +1,4 @@
-//! Promise: each record is applied exactly once, in the order of its key.
+//! Each record is applied exactly once, in the order of its key.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ async fn every_record_is_applied_once_and_its_offset_committed() {
     for n in 0..1_000 {
         world.append(&format!("k{}", n % 17), &n.to_string());
     }
-    let run = Run::start(world.keeper(|_| Ok(())));
+    let run = Run::start(world.storing(|_| Ok(())));
     soon(world.settled()).await;
     run.stop().await.expect("clean");
     let mut numbers: Vec<i32> = world
@@ -36,7 +36,7 @@ async fn all_workers_together_keep_to_the_rate() {
         world.append(&format!("k{}", n % 17), &n.to_string());
     }
     let (began, rate) = (Instant::now(), "200/s".parse().expect("a rate"));
-    let run = Run::start(world.keeper(|_| Ok(())).rate(rate));
+    let run = Run::start(world.storing(|_| Ok(())).rate(rate));
     soon(world.settled()).await;
     let took = began.elapsed().as_secs_f64();
     run.stop().await.expect("clean");
@@ -50,7 +50,7 @@ async fn a_record_delivered_twice_is_applied_once() {
     let twice = record("orders", "k", "a");
     world.source.append(twice.clone());
     world.source.append(twice.clone());
-    let run = Run::start(world.keeper(|_| Ok(())));
+    let run = Run::start(world.storing(|_| Ok(())));
     soon(world.settled()).await;
     world.source.append(twice);
     soon(world.settled()).await;
@@ -66,9 +66,9 @@ async fn records_without_an_id_are_recognised_by_their_place() {
         record.id = None;
         world.source.append(record);
     }
-    // The answers of both commits get lost, so that both records are applied again.
+    // The responses to both commits are lost, so that both records are applied again.
     world.inbox.lose_answers(2);
-    let run = Run::start(world.keeper(|_| Ok(())).batch(1));
+    let run = Run::start(world.storing(|_| Ok(())).batch(1));
     soon(world.settled()).await;
     run.stop().await.expect("clean");
     assert_eq!(world.payloads(), ["a", "b"]);
@@ -78,8 +78,8 @@ async fn records_without_an_id_are_recognised_by_their_place() {
 async fn two_consumers_with_two_names_both_apply() {
     let world = World::default();
     world.append("k", "a");
-    let billing = Run::start(world.keeper(|_| Ok(())));
-    let shipping = Run::start(world.keeper(|_| Ok(())).name("shipping"));
+    let billing = Run::start(world.storing(|_| Ok(())));
+    let shipping = Run::start(world.storing(|_| Ok(())).name("shipping"));
     let both = || world.payloads().len() == 2;
     until(both, || "two effects".to_owned()).await;
     billing.stop().await.expect("clean");
@@ -127,8 +127,8 @@ async fn the_first_pattern_that_covers_a_topic_has_it() {
     assert_eq!(world.inbox.effects()[0].0, "first");
 }
 
-/// Handlers that fail at random, lost answers, an inbox that comes and goes, redelivered records
-/// and crashes at random: every record is applied exactly once, and every key in order.
+/// Handlers that fail at random, lost responses, outages of the inbox, redelivered records and
+/// crashes at random: every record is applied exactly once, and every key in order.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn random_failures_and_crashes_break_neither_once_nor_order() {
     let seed = rand::random::<u64>();
@@ -195,7 +195,7 @@ fn faulty(world: &World, seed: u64) -> Consumer<Inbox> {
         max_attempts: None,
         ..RetryPolicy::default()
     };
-    let keeper = world.keeper(move |_| {
+    let storing = world.storing(move |_| {
         let mut rng = StdRng::seed_from_u64(calls.fetch_add(1, Ordering::Relaxed));
         match rng.random_range(0..200) {
             0 => Err(HandlerError::transient("at random")),
@@ -204,8 +204,8 @@ fn faulty(world: &World, seed: u64) -> Consumer<Inbox> {
             _ => Ok(()),
         }
     });
-    // Queues shorter than a batch: workers fall behind, and catch up, all the time.
-    keeper.retry(retry).workers(4).batch(32).queue(8)
+    // Buffers shorter than a batch: workers fall behind, and catch up, all the time.
+    storing.retry(retry).workers(4).batch(32).queue(8)
 }
 
 /// As `until`, for tests on a running clock.

@@ -1,4 +1,4 @@
-//! Wrong settings are named before anything is read.
+//! Invalid settings are reported before anything is read.
 
 use super::*;
 
@@ -13,7 +13,7 @@ async fn a_wrong_name_says_what_a_name_is() {
     let world = World::default();
     let long = "n".repeat(64);
     for name in ["", "Billing", "billing service", long.as_str()] {
-        let text = refused(world.keeper(|_| Ok(())).name(name)).await;
+        let text = refused(world.storing(|_| Ok(())).name(name)).await;
         let len = name.len();
         assert!(text.contains(&format!("{name:?} ({len} bytes)")), "{text}");
         assert!(text.contains("1 to 63 bytes of [a-z0-9_-]"), "{text}");
@@ -36,9 +36,9 @@ async fn a_consumer_without_a_handler_is_refused() {
 #[tokio::test]
 async fn numbers_out_of_bounds_name_the_field_and_the_limit() {
     let world = World::default();
-    let text = refused(world.keeper(|_| Ok(())).workers(0)).await;
+    let text = refused(world.storing(|_| Ok(())).workers(0)).await;
     assert!(text.contains("workers is 0, it must be 1 to 256"), "{text}");
-    let text = refused(world.keeper(|_| Ok(())).batch(10_001)).await;
+    let text = refused(world.storing(|_| Ok(())).batch(10_001)).await;
     assert!(
         text.contains("batch is 10001, it must be 1 to 10000"),
         "{text}"
@@ -47,7 +47,7 @@ async fn numbers_out_of_bounds_name_the_field_and_the_limit() {
 
 #[tokio::test(start_paused = true)]
 async fn block_key_is_rejected_on_an_inbox_without_the_contract() {
-    let consumer = World::default().keeper(|_| Ok(())).on_dead_block_key();
+    let consumer = World::default().storing(|_| Ok(())).on_dead_block_key();
     let error = soon(consumer.run(CancellationToken::new())).await;
     let error = error.expect_err("it cannot hold a key").to_string();
     assert!(error.contains("does not support block_key"), "{error}");

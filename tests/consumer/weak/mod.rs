@@ -12,7 +12,7 @@ use tokio::task::{JoinHandle, block_in_place, spawn_blocking};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::world::{PATIENCE, check, eager, filled, settled};
+use crate::world::{TIMEOUT, check, filled, quick_retries, settled};
 
 const NAME: &str = "mailer";
 
@@ -65,20 +65,20 @@ impl Effects {
         self.0.borrow().clone()
     }
 
-    /// Waits until there are so many of them.
+    /// Waits until there are `count` effects.
     pub async fn reach(&self, count: usize) {
         let mut done = self.0.subscribe();
-        let reached = timeout(PATIENCE, done.wait_for(|done| done.len() >= count)).await;
+        let reached = timeout(TIMEOUT, done.wait_for(|done| done.len() >= count)).await;
         drop(reached.expect("so much is done in time"));
     }
 }
 
-/// A consumer that does something with each record of `orders`, which is done whatever happens next.
+/// A consumer with an effect for each record of `orders` that no rollback undoes.
 pub fn mailer<I: Inbox>(source: &MemorySource, inbox: I, effects: &Effects) -> Consumer<I> {
     let effects = effects.clone();
     Consumer::new(Arc::new(source.clone()), inbox)
         .name(NAME)
-        .retry(eager(Some(1)))
+        .retry(quick_retries(Some(1)))
         .on_dead(DeadPolicy::Stop)
         .on("orders", move |record, _tx| {
             effects.add(&record);
@@ -129,7 +129,7 @@ pub async fn a_crash_between_effect_and_mark_repeats_the_effect_and_loses_none<K
         let consumer = Consumer::new(Arc::new(read), inbox).name(NAME);
         let consumer = consumer.on("orders", move |record, _tx| {
             counted.add(&record);
-            // Its effect is done, and it never gets to say so.
+            // The effect happens, but the process never records it.
             let is_second = &record.payload[..] == b"1";
             async move {
                 match is_second {
@@ -168,7 +168,8 @@ pub async fn a_server_that_was_killed_costs_no_attempt_and_repeats_nothing<K: Ki
     check(&effects.done(), MESSAGES, &format!("seed {seed}"));
 }
 
-/// Were its claim to stand until it runs out, so many attempts would take longer than anybody waits.
+/// If a failed attempt kept its claim until that expires, these attempts would exceed the test's
+/// timeout.
 pub async fn a_failed_attempt_does_not_keep_the_next_one_waiting<K: Kind>() {
     const ATTEMPTS: usize = 20;
     let server = block_in_place(K::start).expect("it starts");
@@ -177,7 +178,7 @@ pub async fn a_failed_attempt_does_not_keep_the_next_one_waiting<K: Kind>() {
     let counted = effects.clone();
     let consumer = Consumer::new(Arc::new(source.clone()), K::open(server.url()).await)
         .name(NAME)
-        .retry(eager(None))
+        .retry(quick_retries(None))
         .on("orders", move |record, _tx| {
             counted.add(&record);
             let attempts = counted.done().len();

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use uuid::Uuid;
 
 use super::{Kind, NAME, Running};
-use crate::world::{PATIENCE, settled};
+use crate::world::{TIMEOUT, settled};
 
 struct Redis;
 
@@ -46,7 +46,7 @@ async fn a_mark_is_forgotten_when_its_time_is_over() {
     let first = accept(&[a, b, a]).await.expect("a first time");
     assert_eq!(first, [true, true, false]);
     let forgotten = async || anyhow::Ok(accept(&[a]).await? == [true]);
-    let again = until("it is forgotten", PATIENCE, forgotten).await;
+    let again = until("it is forgotten", TIMEOUT, forgotten).await;
     again.expect("applied again");
 }
 
@@ -76,7 +76,7 @@ async fn dead_letters_are_a_stream_that_a_consumer_can_read() {
         async { Ok(()) }
     });
     let running = Running::start(consumer);
-    let letter = timeout(PATIENCE, mending.wait_for(Option::is_some)).await;
+    let letter = timeout(TIMEOUT, mending.wait_for(Option::is_some)).await;
     let letter = letter.expect("it comes in time").expect("it runs").clone();
     running.stop().await;
     let letter = letter.expect("a record");

@@ -14,7 +14,7 @@ use uuid::Uuid;
 use zookeeper_client::{Acls, Client, CreateMode};
 
 use super::{Kind, NAME};
-use crate::world::PATIENCE;
+use crate::world::TIMEOUT;
 
 struct Zookeeper;
 
@@ -32,8 +32,8 @@ impl Kind for Zookeeper {
 
 super::weak_inbox!(Zookeeper);
 
-/// Somebody else at the same nodes.
-async fn onlooker(server: &Server) -> Client {
+/// Another client of the same nodes.
+async fn other_client(server: &Server) -> Client {
     let login = format!("{USER}:{PASSWORD}");
     let client = Client::connector().with_auth("digest", login.as_bytes());
     client.connect(&server.address()).await.expect("connected")
@@ -51,7 +51,7 @@ async fn a_mark_is_known_on_later_days_and_forgotten_when_its_time_is_over() {
     let server = block_in_place(zookeeper::start).expect("ZooKeeper starts");
     let inbox = Zookeeper::open(server.url()).await;
     let (old, known, fresh) = (Uuid::now_v7(), Uuid::now_v7(), Uuid::now_v7());
-    let client = onlooker(&server).await;
+    let client = other_client(&server).await;
     let today = Utc::now().date_naive();
     for (id, age) in [(old, 9), (known, 7)] {
         let day = today - Days::new(age);
@@ -73,7 +73,7 @@ async fn a_mark_is_known_on_later_days_and_forgotten_when_its_time_is_over() {
         let days = client.list_children(&days).await?;
         anyhow::Ok(days.len() == 2 && days.contains(&first))
     };
-    let removed = until("the old day is removed", PATIENCE, removed).await;
+    let removed = until("the old day is removed", TIMEOUT, removed).await;
     removed.expect("gone, and no other");
 }
 
@@ -86,7 +86,7 @@ async fn a_claim_that_ended_while_its_handler_was_at_work_leaves_a_mark_all_the_
     let accepted = inbox.accept(&mut tx, NAME, id).await;
     assert!(accepted.expect("an answer"));
     let claim = format!("/outbox/{NAME}/claimed/{id}");
-    let ended = onlooker(&server).await.delete(&claim, None).await;
+    let ended = other_client(&server).await.delete(&claim, None).await;
     ended.expect("it was there");
     inbox.commit(tx).await.expect("marked");
     assert_eq!(accept(&inbox, &[id]).await.expect("an answer"), [false]);
@@ -120,7 +120,7 @@ async fn dead_letters_are_json_without_what_a_node_has_no_room_for() {
         kept.await.expect("kept");
     }
     inbox.commit(tx).await.expect("committed");
-    let client = onlooker(&server).await;
+    let client = other_client(&server).await;
     let folder = format!("/outbox/{NAME}/dead");
     let mut payloads = Vec::new();
     for letter in client.list_children(&folder).await.expect("letters") {

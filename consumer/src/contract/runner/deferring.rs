@@ -13,7 +13,7 @@ use crate::handler::DeadRecord;
 use crate::outages::{INBOX, outage_pause};
 use crate::postponed::Postponement;
 use crate::shared::End;
-use crate::transaction::in_time;
+use crate::transaction::with_timeout;
 
 /// The longest pause while `inbox_defer` has too many messages that are retrying.
 const FULL_PAUSE_MAX: Duration = Duration::from_secs(1);
@@ -30,7 +30,7 @@ pub(super) enum Reason<'a> {
     /// Its handler asked for it.
     Postponed(&'a Failure, Postponement),
     /// It waits this long, although it has not failed by itself.
-    Blameless(&'a Failure, Duration),
+    Delayed(&'a Failure, Duration),
 }
 
 impl<I: Inbox> Runner<I> {
@@ -43,21 +43,21 @@ impl<I: Inbox> Runner<I> {
             jobs[0].record.partition.topic
         ));
         let reason = match self.shared.has_broker {
-            true => Reason::Blameless(&failure, UNHANDLED_WAIT),
+            true => Reason::Delayed(&failure, UNHANDLED_WAIT),
             false => Reason::Failed(&failure),
         };
         self.defer(jobs, 0, reason).await
     }
 
-    /// `places` rise.
+    /// `indexes` must be ascending.
     pub(super) async fn defer_all(
         &mut self,
         jobs: &mut VecDeque<Job>,
-        places: &[usize],
+        indexes: &[usize],
         reason: Reason<'_>,
     ) -> Result<(), End> {
         // Each removal moves the later jobs forward.
-        for (removed, at) in places.iter().enumerate() {
+        for (removed, at) in indexes.iter().enumerate() {
             self.defer(jobs, at - removed, reason).await?;
         }
         Ok(())
@@ -82,7 +82,7 @@ impl<I: Inbox> Runner<I> {
             Reason::Postponed(failure, postponement) => {
                 (Some(failure), postponement.delay(), false)
             }
-            Reason::Blameless(failure, delay) => (Some(failure), Some(delay), false),
+            Reason::Delayed(failure, delay) => (Some(failure), Some(delay), false),
         };
         let deferral = Deferral {
             consumer: shared.consumer(),
@@ -140,7 +140,7 @@ impl<I: Inbox> Runner<I> {
                 true => shared.contract().requeue(deferral, uses_attempt),
                 false => shared.contract().defer(deferral),
             };
-            let outcome = match in_time("defer", storing).await {
+            let outcome = match with_timeout("defer", storing).await {
                 Ok(outcome) => outcome,
                 Err(error) => {
                     self.outages.wait(INBOX, error).await?;

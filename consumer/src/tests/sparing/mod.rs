@@ -1,5 +1,6 @@
-//! Thousands of small worlds: a source that says as little as it may, handlers that fail for a while,
-//! hang and panic, and crashes in between. Each follows from its seed, `OUTBOX_TEST_SEED` repeats one.
+//! Thousands of small simulations: a source that returns as little as its contract allows, handlers
+//! that fail for a while, hang and panic, and crashes. Each follows from its seed, and
+//! `OUTBOX_TEST_SEED` repeats one.
 
 mod source;
 
@@ -12,19 +13,22 @@ use rand::{RngExt, SeedableRng};
 
 use super::*;
 use crate::HandlerError;
-use source::SparingSource;
+use source::MinimalSource;
 
 const WORLDS: u64 = 2_000;
 
-/// No world takes longer, of its own time.
-const PATIENCE: Duration = Duration::from_secs(24 * 3_600);
+/// The limit for one simulation, in simulated time.
+const TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
 
 #[test]
 fn no_offset_passes_a_record_that_was_not_applied_however_little_a_source_says() {
     let first = outbox_test_servers::seed();
     for seed in first..first + outbox_test_servers::depth(WORLDS / 10, WORLDS) {
-        let told = world(seed);
-        assert_eq!(told.wrong, None, "replay with OUTBOX_TEST_SEED={seed}");
+        let outcome = world(seed);
+        assert_eq!(
+            outcome.violation, None,
+            "replay with OUTBOX_TEST_SEED={seed}"
+        );
     }
 }
 
@@ -34,25 +38,25 @@ fn a_seed_repeats_its_world() {
 }
 
 #[derive(Debug, PartialEq)]
-struct Told {
-    /// What became of it, in order.
+struct Outcome {
+    /// The effects, in order.
     applied: Vec<(String, String)>,
-    /// What should not have.
-    wrong: Option<String>,
+    /// The rule that was violated, if any.
+    violation: Option<String>,
 }
 
-fn world(seed: u64) -> Told {
+fn world(seed: u64) -> Outcome {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
         .build()
         .expect("a runtime");
-    runtime.block_on(live(seed))
+    runtime.block_on(simulate(seed))
 }
 
-async fn live(seed: u64) -> Told {
+async fn simulate(seed: u64) -> Outcome {
     let inbox = Inbox::new();
-    let source = SparingSource::new(seed, inbox.clone());
+    let source = MinimalSource::new(seed, inbox.clone());
     let mut rng = StdRng::seed_from_u64(!seed);
     for _ in 0..rng.random_range(0..3) {
         let run = Run::start(consumer(&source, &inbox, &mut rng));
@@ -62,19 +66,19 @@ async fn live(seed: u64) -> Told {
         run.kill().await;
     }
     let run = Run::start(consumer(&source, &inbox, &mut rng));
-    let settled = timeout(PATIENCE, source.settled()).await;
+    let settled = timeout(TIMEOUT, source.settled()).await;
     run.stop().await.expect("clean");
     let stuck = settled.is_err().then(|| "it never ended".to_owned());
     let applied = inbox.effects();
-    Told {
-        wrong: source.skipped().or(stuck).or(judge(&source, &inbox)),
+    Outcome {
+        violation: source.skipped().or(stuck).or(judge(&source, &inbox)),
         applied,
     }
 }
 
-/// A consumer of random size, whose handler is in a random mood.
-fn consumer(source: &SparingSource, inbox: &Inbox, rng: &mut StdRng) -> Consumer<Inbox> {
-    let moods = Arc::new(Mutex::new(Moods::new(rng)));
+/// A consumer of random size, whose handler has random faults.
+fn consumer(source: &MinimalSource, inbox: &Inbox, rng: &mut StdRng) -> Consumer<Inbox> {
+    let faults = Arc::new(Mutex::new(Faults::new(rng)));
     // Without jitter, which would not repeat.
     let retry = RetryPolicy {
         initial: Duration::from_millis(rng.random_range(1..3_000)),
@@ -91,30 +95,30 @@ fn consumer(source: &SparingSource, inbox: &Inbox, rng: &mut StdRng) -> Consumer
         .retry(retry)
         .on("orders", move |record, mut tx| {
             let effect = effect_of(&record);
-            let mood = moods.lock().expect("no panic").of(&effect.0);
+            let fault = faults.lock().expect("no panic").of(&effect.0);
             async move {
                 tx.push(effect);
-                mood.act().await
+                fault.act().await
             }
         })
 }
 
 /// Keys that fail until some time, and what else happens to one call.
-struct Moods {
+struct Faults {
     rng: StdRng,
     failing: Vec<(String, Instant)>,
 }
 
-enum Mood {
-    Well,
+enum Fault {
+    None,
     Slow(Duration),
     Failing,
-    Away,
+    Unavailable,
     Panicking,
-    Never,
+    Permanent,
 }
 
-impl Moods {
+impl Faults {
     fn new(rng: &mut StdRng) -> Self {
         let mut rng = StdRng::seed_from_u64(rng.random());
         let failing = (0..rng.random_range(0..4)).map(|_| {
@@ -125,45 +129,45 @@ impl Moods {
         Self { rng, failing }
     }
 
-    fn of(&mut self, key: &str) -> Mood {
+    fn of(&mut self, key: &str) -> Fault {
         let now = Instant::now();
         if self
             .failing
             .iter()
             .any(|(k, until)| k == key && now < *until)
         {
-            return Mood::Failing;
+            return Fault::Failing;
         }
         match self.rng.random_range(0..100) {
-            0..10 => Mood::Failing,
-            10..20 => Mood::Slow(Duration::from_millis(self.rng.random_range(1..2_000))),
-            20 => Mood::Away,
-            21 => Mood::Panicking,
-            22 => Mood::Never,
-            _ => Mood::Well,
+            0..10 => Fault::Failing,
+            10..20 => Fault::Slow(Duration::from_millis(self.rng.random_range(1..2_000))),
+            20 => Fault::Unavailable,
+            21 => Fault::Panicking,
+            22 => Fault::Permanent,
+            _ => Fault::None,
         }
     }
 }
 
-impl Mood {
+impl Fault {
     async fn act(self) -> Result<(), HandlerError> {
         match self {
-            Self::Well => Ok(()),
+            Self::None => Ok(()),
             Self::Slow(time) => {
                 sleep(time).await;
                 Ok(())
             }
             Self::Failing => Err("not yet".into()),
-            Self::Away => Err(HandlerError::outage("away")),
-            // As a panic, but for the message on stderr.
+            Self::Unavailable => Err(HandlerError::outage("away")),
+            // A panic without the message on stderr.
             Self::Panicking => resume_unwind(Box::new("at random")),
-            Self::Never => Err(HandlerError::permanent("never")),
+            Self::Permanent => Err(HandlerError::permanent("never")),
         }
     }
 }
 
 /// Each message is applied once or dead, and those of a key in order.
-fn judge(source: &SparingSource, inbox: &Inbox) -> Option<String> {
+fn judge(source: &MinimalSource, inbox: &Inbox) -> Option<String> {
     let applied = inbox.effects();
     let once: BTreeSet<_> = applied.iter().cloned().collect();
     if once.len() < applied.len() {
@@ -176,7 +180,7 @@ fn judge(source: &SparingSource, inbox: &Inbox) -> Option<String> {
         return Some("a message was neither applied nor kept".to_owned());
     }
     let keys: BTreeSet<_> = once.iter().map(|(key, _)| key).collect();
-    // A dead letter that is read again after a crash gets another chance, behind others.
+    // A dead letter that is read again after a crash is tried again, after later records.
     let alive = || applied.iter().filter(|effect| !dead.contains(effect));
     let in_order = |key: &&String| alive().filter(|(k, _)| k == *key).is_sorted();
     let torn = keys.into_iter().find(|key| !in_order(key))?;

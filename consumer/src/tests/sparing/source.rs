@@ -1,4 +1,4 @@
-//! The source: as little as the contract of its port allows, and a witness of every commit.
+//! A source that returns as little as its contract allows, and checks every commit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,13 +12,13 @@ use tokio::sync::watch;
 use super::super::{Inbox, effect_of};
 use crate::testing::record;
 
-/// Most records of one world.
+/// The most records in one simulation.
 const RECORDS_MAX: usize = 60;
 const KEYS: usize = 7;
 
-/// A source that may leave out whatever it need not say.
+/// A source that randomly omits whatever is optional in a response.
 #[derive(Clone)]
-pub(super) struct SparingSource {
+pub(super) struct MinimalSource {
     state: Arc<Mutex<State>>,
     commits: watch::Sender<u64>,
     inbox: Inbox,
@@ -27,9 +27,9 @@ pub(super) struct SparingSource {
 struct State {
     rng: StdRng,
     logs: BTreeMap<TopicPartition, Log>,
-    /// Partitions that get nothing now, as when others use up every answer.
+    /// Partitions that return nothing for now, as if others filled every response.
     starved: BTreeSet<TopicPartition>,
-    /// The first offset that was committed too far, in words.
+    /// Describes the first commit that skipped a record.
     skipped: Option<String>,
 }
 
@@ -41,7 +41,7 @@ struct Log {
     committed: i64,
 }
 
-impl SparingSource {
+impl MinimalSource {
     pub(super) fn new(seed: u64, inbox: Inbox) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
         let logs = filled(&mut rng);
@@ -59,7 +59,7 @@ impl SparingSource {
         }
     }
 
-    /// Waits until everything is committed, or something was that should not be.
+    /// Waits until everything is committed, or a commit has skipped a record.
     pub(super) async fn settled(&self) {
         let mut commits = self.commits.subscribe();
         while !self.lock().is_settled() && commits.changed().await.is_ok() {}
@@ -126,8 +126,8 @@ impl State {
         self.skipped.is_some() || self.logs.values().all(|log| log.committed == log.end)
     }
 
-    /// Nothing, a record, a few; of the hole behind them anything from nothing to all.
-    fn answer(&mut self, of: &TopicPartition, offset: i64) -> Stretch {
+    /// Returns zero or more records, and a random part of the hole after them.
+    fn respond(&mut self, of: &TopicPartition, offset: i64) -> Stretch {
         if self.rng.random_range(0..20) == 0 {
             let (logs, rng) = (&self.logs, &mut self.rng);
             let starved = logs.keys().filter(|_| rng.random()).cloned();
@@ -165,7 +165,7 @@ impl State {
 }
 
 #[async_trait]
-impl Source for SparingSource {
+impl Source for MinimalSource {
     async fn partitions(&self, _: &[TopicPattern]) -> Result<Vec<TopicPartition>, SourceError> {
         Ok(self.reached(30)?.logs.keys().cloned().collect())
     }
@@ -180,10 +180,10 @@ impl Source for SparingSource {
         offset: i64,
         _: usize,
     ) -> Result<Stretch, SourceError> {
-        Ok(self.reached(50)?.answer(from, offset))
+        Ok(self.reached(50)?.respond(from, offset))
     }
 
-    /// It need not tell of anything: the consumer looks by itself.
+    /// A source need not signal changes, because the consumer also polls.
     async fn changed(&self) {
         std::future::pending().await
     }
