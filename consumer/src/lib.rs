@@ -43,36 +43,29 @@ pub mod limits;
 pub mod metrics;
 pub mod testing;
 
-mod acks;
 mod consumer;
 mod contract;
 mod error;
-mod failures;
+mod fallback;
 mod handler;
-mod health;
 mod identity;
-mod notices;
-mod options;
-mod outages;
-mod postponed;
-mod progress;
-mod queue;
+mod jobs;
+mod maintenance;
+mod monitoring;
 mod reader;
-mod reading;
-mod reporter;
 mod request;
-mod running;
-mod shared;
+mod settings;
+mod state;
 mod transaction;
-mod worker;
 
 #[cfg(test)]
+#[path = "../tests/unit/mod.rs"]
 mod tests;
 
 pub use commitsend_lite::Handlers;
 pub use consumer::{Consumer, DeadPolicy};
 pub use error::ConsumerError;
 pub use handler::{DeadRecord, HandlerError, HandlerTx};
-pub use health::{Health, HealthState};
 pub use identity::record_id;
+pub use monitoring::health::{Health, HealthState};
 pub use request::{CORRELATION_ID, REPLY_TO, Replies, Waiting, reply};

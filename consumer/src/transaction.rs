@@ -9,8 +9,8 @@ use uuid::Uuid;
 
 use crate::handler::{Handler, HandlerError, HandlerTx, Loan, guarded};
 use crate::limits;
-use crate::postponed::Postponement;
-use crate::queue::Item;
+use crate::monitoring::unavailable::Postponement;
+use crate::reader::buffer::Item;
 
 /// What transactions need to know, shared by all workers.
 pub(crate) struct Applier<I: Inbox> {

@@ -8,8 +8,8 @@ use outbox_core::{ConsumerReady, Inbox, InboxAccess};
 use tokio_util::sync::CancellationToken;
 
 use crate::error::ConsumerError;
-use crate::outages::{INBOX, Outages};
-use crate::shared::{End, Shared};
+use crate::state::outages::{INBOX, Outages};
+use crate::state::{End, Shared};
 use crate::transaction::with_timeout;
 
 /// Waits for the database. Returns whether the login can call the contract's functions.

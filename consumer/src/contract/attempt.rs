@@ -8,10 +8,10 @@ use outbox_core::{
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout};
 
-use super::job::{Failure, Job};
+use crate::jobs::job::{Failure, Job};
 use crate::limits;
-use crate::postponed::Postponement;
-use crate::shared::Shared;
+use crate::monitoring::unavailable::Postponement;
+use crate::state::Shared;
 use crate::transaction::{Call, HandlerFailed, describe, timeout_error, with_timeout};
 
 pub(super) const APPLY: u8 = b'a';

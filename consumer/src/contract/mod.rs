@@ -8,12 +8,8 @@
 
 pub(crate) mod access;
 mod attempt;
-pub(crate) mod due;
-mod envelope;
-mod job;
-mod lanes;
-mod reference;
-pub(crate) mod runner;
+pub(crate) mod queue;
+pub(crate) mod worker;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,9 +17,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use uuid::Uuid;
 
-use crate::postponed::Unavailable;
-use due::Wakeups;
-use lanes::Lanes;
+use crate::jobs::scheduler::Lanes;
+use crate::monitoring::unavailable::Unavailable;
+use queue::Wakeups;
 
 /// What the tasks of one process share.
 pub(crate) struct Process {

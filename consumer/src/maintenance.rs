@@ -16,8 +16,8 @@ use tokio_util::sync::CancellationToken;
 
 use crate::consumer::DeadPolicy;
 use crate::limits;
-use crate::outages::{INBOX, Outages};
-use crate::shared::{End, Shared};
+use crate::state::outages::{INBOX, Outages};
+use crate::state::{End, Shared};
 use crate::transaction::{describe, with_timeout};
 
 const PRUNE_INTERVAL: Duration = Duration::from_secs(600);

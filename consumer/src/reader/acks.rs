@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::Notify;
 
-use crate::queue::SharedProgress;
+use crate::reader::buffer::SharedProgress;
 
 #[derive(Default)]
 pub(crate) struct Acks {

@@ -1,6 +1,6 @@
 //! Polls the inbox's queue, and passes the messages whose turn has come to the [`Lanes`].
 //!
-//! [`Lanes`]: super::lanes::Lanes
+//! [`Lanes`]: crate::jobs::scheduler::Lanes
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,12 +11,12 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::job::{Job, Origin};
-use super::lanes::Load;
-use super::reference::lane_of;
+use crate::jobs::job::{Job, Origin};
+use crate::jobs::reference::lane_of;
+use crate::jobs::scheduler::Load;
 use crate::limits;
-use crate::outages::{INBOX, Outages};
-use crate::shared::{End, Shared};
+use crate::state::outages::{INBOX, Outages};
+use crate::state::{End, Shared};
 use crate::transaction::with_timeout;
 
 /// The longest time between two polls, which renew leases of 5 s.

@@ -10,10 +10,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::consumer::DeadPolicy;
 use crate::handler::DeadRecord;
-use crate::outages::{DEPENDENCY, INBOX, Outages};
-use crate::postponed::Postponement;
-use crate::queue::{BufferReceiver, Item};
-use crate::shared::{End, Shared};
+use crate::monitoring::unavailable::Postponement;
+use crate::reader::buffer::{BufferReceiver, Item};
+use crate::state::outages::{DEPENDENCY, INBOX, Outages};
+use crate::state::{End, Shared};
 use crate::transaction::{Applied, Begun, Failed, RecordFailure};
 
 /// Applies what comes through `buffer` until `stop`.

@@ -8,11 +8,11 @@ use outbox_core::{Deferral, DeferralOutcome, Inbox};
 use super::Runner;
 use crate::consumer::DeadPolicy;
 use crate::contract::attempt::identify;
-use crate::contract::job::{Failure, Job};
 use crate::handler::DeadRecord;
-use crate::outages::{INBOX, outage_pause};
-use crate::postponed::Postponement;
-use crate::shared::End;
+use crate::jobs::job::{Failure, Job};
+use crate::monitoring::unavailable::Postponement;
+use crate::state::End;
+use crate::state::outages::{INBOX, outage_pause};
 use crate::transaction::with_timeout;
 
 /// The longest pause while `inbox_defer` has too many messages that are retrying.

@@ -9,33 +9,33 @@ use uuid::Uuid;
 
 use super::envelope::Envelope;
 use super::reference::{id_of, lane_of, reference};
-use crate::queue::{Item, SharedProgress};
+use crate::reader::buffer::{Item, SharedProgress};
 
 /// A message with this many deliveries leaves RabbitMQ at once. Its default limit is 20.
 const DELIVERIES_MAX: u64 = 5;
 
-pub(super) struct Job {
-    pub(super) record: Arc<Record>,
-    pub(super) id: Uuid,
-    pub(super) reference: String,
-    pub(super) handler: usize,
-    pub(super) origin: Origin,
+pub(crate) struct Job {
+    pub(crate) record: Arc<Record>,
+    pub(crate) id: Uuid,
+    pub(crate) reference: String,
+    pub(crate) handler: usize,
+    pub(crate) origin: Origin,
     /// Its id comes from its position, and `inbox_identify` has not seen it.
-    pub(super) needs_id: bool,
+    pub(crate) needs_id: bool,
     /// Failures that the database has not counted. Only `DeadPolicy::Stop` retries in memory.
-    pub(super) failures: u32,
-    pub(super) failing_since: Option<DateTime<Utc>>,
+    pub(crate) failures: u32,
+    pub(crate) failing_since: Option<DateTime<Utc>>,
     /// A failed attempt whose handler may have committed. The job would then look like a duplicate.
-    pub(super) doubt: Option<Arc<Failure>>,
+    pub(crate) doubt: Option<Arc<Failure>>,
     /// The envelope of its row, if it has one.
     envelope: Option<Vec<u8>>,
     /// It waits in memory until then.
-    pub(super) not_before: Option<Instant>,
+    pub(crate) not_before: Option<Instant>,
     /// How often its handler has reported an outage while it was in memory.
-    pub(super) outages: u32,
+    pub(crate) outages: u32,
 }
 
-pub(super) enum Origin {
+pub(crate) enum Origin {
     Broker(SharedProgress),
     Deferred {
         attempts: u32,
@@ -54,16 +54,16 @@ pub(super) enum Origin {
 
 /// What is known of a failed attempt.
 #[derive(Debug)]
-pub(super) struct Failure {
-    pub(super) error: String,
-    pub(super) is_permanent: bool,
+pub(crate) struct Failure {
+    pub(crate) error: String,
+    pub(crate) is_permanent: bool,
     /// `None` if the commit failed.
-    pub(super) ticket: Option<String>,
+    pub(crate) ticket: Option<String>,
 }
 
 impl Failure {
     /// The failure of a job that cannot run.
-    pub(super) fn permanent(error: String) -> Self {
+    pub(crate) fn permanent(error: String) -> Self {
         Self {
             error,
             is_permanent: true,
@@ -73,7 +73,7 @@ impl Failure {
 }
 
 impl Job {
-    pub(super) fn delivered(consumer: &str, item: Item) -> Self {
+    pub(crate) fn delivered(consumer: &str, item: Item) -> Self {
         Self {
             reference: reference(consumer, item.id, &item.record),
             needs_id: item.record.id.is_none(),
@@ -90,7 +90,7 @@ impl Job {
         }
     }
 
-    pub(super) fn deferred(row: DeferredMessage, patterns: &[TopicPattern]) -> Self {
+    pub(crate) fn deferred(row: DeferredMessage, patterns: &[TopicPattern]) -> Self {
         let (id, attempts, alone) = (id_of(&row.reference), row.attempts, row.alone);
         let (envelope, handler, origin) = match Envelope::read(&row.envelope) {
             Ok(envelope) => match patterns.iter().position(|p| p.matches(&envelope.topic)) {
@@ -134,7 +134,7 @@ impl Job {
     }
 
     /// Returns the job of the row that `inbox_defer` stores for this one, without an error.
-    pub(super) fn deferred_until(&self, not_before: Instant) -> Self {
+    pub(crate) fn deferred_until(&self, not_before: Instant) -> Self {
         Self {
             record: self.record.clone(),
             reference: self.reference.clone(),
@@ -149,17 +149,17 @@ impl Job {
         }
     }
 
-    pub(super) fn lane(&self) -> &str {
+    pub(crate) fn lane(&self) -> &str {
         lane_of(&self.reference)
     }
 
     /// About how much memory it takes.
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.record.payload.len() + 2 * self.envelope.as_ref().map_or(0, Vec::len)
     }
 
     /// Returns the envelope to store.
-    pub(super) fn envelope(&self) -> Vec<u8> {
+    pub(crate) fn envelope(&self) -> Vec<u8> {
         match &self.envelope {
             Some(stored) => Envelope::amend(stored, self.failing_since),
             None => Envelope::write(&self.record, self.failing_since),
@@ -167,7 +167,7 @@ impl Job {
     }
 
     /// Takes the result of `inbox_identify`.
-    pub(super) fn identify(&mut self, consumer: &str, id: Uuid) {
+    pub(crate) fn identify(&mut self, consumer: &str, id: Uuid) {
         self.needs_id = false;
         if id != self.id {
             self.id = id;
@@ -177,7 +177,7 @@ impl Job {
     }
 
     /// The attempts that came with its row, or `None` for a job from the broker.
-    pub(super) fn attempts(&self) -> Option<u32> {
+    pub(crate) fn attempts(&self) -> Option<u32> {
         match self.origin {
             Origin::Broker(_) => None,
             Origin::Deferred { attempts, .. }
@@ -187,16 +187,16 @@ impl Job {
     }
 
     /// The number of its next attempt.
-    pub(super) fn attempt(&self) -> u32 {
+    pub(crate) fn attempt(&self) -> u32 {
         let failed = self.attempts().unwrap_or(0).saturating_add(self.failures);
         failed.saturating_add(1)
     }
 
-    pub(super) fn runs_alone(&self) -> bool {
+    pub(crate) fn runs_alone(&self) -> bool {
         matches!(self.origin, Origin::Deferred { alone: true, .. })
     }
 
-    pub(super) fn nears_delivery_limit(&self) -> bool {
+    pub(crate) fn nears_delivery_limit(&self) -> bool {
         let count = self.record.headers.get("x-delivery-count");
         let count = count.and_then(|count| count.parse::<u64>().ok());
         self.attempts().is_none() && count.is_some_and(|count| count >= DELIVERIES_MAX)

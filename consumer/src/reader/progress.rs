@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::reading::Covered;
+use crate::reader::fetch::Covered;
 
 /// The state of one partition's records.
 ///

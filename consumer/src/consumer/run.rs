@@ -9,13 +9,13 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::contract::access::{self, Recheck};
-use crate::contract::{due, runner};
+use crate::contract::{self, worker};
 use crate::error::ConsumerError;
-use crate::queue::{BufferReceiver, queue};
+use crate::maintenance::{self, ReaderStatus, Reporter};
+use crate::reader::buffer::{BufferReceiver, queue};
 use crate::reader::{Fetcher, Reader};
-use crate::reporter::{self, ReaderStatus, Reporter};
-use crate::shared::{End, Shared};
-use crate::{limits, worker};
+use crate::state::{End, Shared};
+use crate::{fallback, limits};
 
 /// Checks the inbox, and then reads and applies until `stop`. Dropping the future aborts its tasks.
 pub(crate) async fn run<I: Inbox>(
@@ -41,15 +41,15 @@ pub(crate) async fn run<I: Inbox>(
             return end.into_result();
         }
         background.spawn(reporter.send_heartbeats());
-        workers.spawn(due::run(shared.clone(), stop.clone()));
+        workers.spawn(contract::queue::run(shared.clone(), stop.clone()));
         for _ in 0..shared.options.workers {
-            workers.spawn(runner::work_on_lanes(shared.clone(), stop.clone()));
+            workers.spawn(worker::work_on_lanes(shared.clone(), stop.clone()));
         }
     } else {
         background.spawn(reporter.send_reports());
     }
     if let Some(age) = shared.options.inbox_retention {
-        background.spawn(reporter::prune(shared.clone(), age));
+        background.spawn(maintenance::prune(shared.clone(), age));
     }
     if has_contract && shared.has_broker {
         source.set_terms(SubscriptionTerms {
@@ -63,8 +63,8 @@ pub(crate) async fn run<I: Inbox>(
     }
     let mut reader = shared.has_broker.then(|| {
         let work = |queue| match has_contract {
-            true => drop(workers.spawn(runner::work(shared.clone(), queue, stop.clone()))),
-            false => drop(workers.spawn(worker::work(shared.clone(), queue, stop.clone()))),
+            true => drop(workers.spawn(worker::work(shared.clone(), queue, stop.clone()))),
+            false => drop(workers.spawn(fallback::work(shared.clone(), queue, stop.clone()))),
         };
         new_reader(&shared, source, buffer_records, status.clone(), work)
     });
@@ -72,7 +72,7 @@ pub(crate) async fn run<I: Inbox>(
         match &mut reader {
             Some(reader) => reader.run(&stop).await,
             None => {
-                let reporting = reporter::report_without_broker(shared.clone(), status.clone());
+                let reporting = maintenance::report_without_broker(shared.clone(), status.clone());
                 stop.run_until_cancelled(reporting).await;
             }
         }
@@ -90,7 +90,10 @@ pub(crate) async fn run<I: Inbox>(
         background.shutdown().await;
         if has_contract {
             let lost = status.borrow().lost;
-            tokio::join!(due::release(&shared), reporter::stop(&shared, lost));
+            tokio::join!(
+                contract::queue::release(&shared),
+                maintenance::stop(&shared, lost)
+            );
         }
     };
     match &mut reader {

@@ -1,5 +1,7 @@
 //! The builder.
 
+mod run;
+
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -16,13 +18,13 @@ use tokio_util::sync::CancellationToken;
 use crate::contract::Process;
 use crate::error::ConsumerError;
 use crate::handler::{DeadRecord, Handler, HandlerError, HandlerTx};
-use crate::health::{Health, StopOnDrop};
+use crate::limits;
 use crate::metrics::Metrics;
-use crate::notices::Notices;
-use crate::options::Options;
-use crate::shared::{Shared, SharedPacer};
+use crate::monitoring::health::{Health, StopOnDrop};
+use crate::monitoring::notices::Notices;
+use crate::settings::Options;
+use crate::state::{Shared, SharedPacer};
 use crate::transaction::{self, Applier};
-use crate::{limits, running};
 
 /// What happens when a record fails permanently, or has used all its attempts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -316,7 +318,7 @@ impl<I: Inbox> Consumer<I> {
         });
         let mut notifier = JoinSet::new();
         notifier.spawn(notifying);
-        let result = running::run(shared, self.source, self.queue, shutdown.child_token()).await;
+        let result = run::run(shared, self.source, self.queue, shutdown.child_token()).await;
         // All senders are dropped by now, so the task ends after it has sent the pending alerts.
         let _ = timeout(limits::STOP_NOTICES_MAX, notifier.join_next()).await;
         result

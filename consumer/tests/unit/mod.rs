@@ -16,7 +16,7 @@ mod offsets;
 mod once;
 mod outages;
 mod settings;
-mod sparing;
+mod simulation;
 
 /// (key, payload) in the order in which they were committed.
 type Inbox = MemoryInbox<(String, String)>;

@@ -11,7 +11,7 @@ use tokio::sync::{Notify, mpsc};
 use uuid::Uuid;
 
 use crate::limits;
-use crate::progress::Progress;
+use crate::reader::progress::Progress;
 
 /// A record on its way to its handler.
 #[derive(Clone)]

@@ -8,8 +8,8 @@ use tokio::sync::{Notify, watch};
 
 use super::{Fetcher, Partition};
 use crate::metrics::Metrics;
-use crate::notices::Notices;
-use crate::queue::{BufferReceiver, Item, Stall, queue, worker_of};
+use crate::monitoring::notices::Notices;
+use crate::reader::buffer::{BufferReceiver, Item, Stall, queue, worker_of};
 use crate::testing::{MemorySource, record};
 
 const WORKERS: usize = 3;

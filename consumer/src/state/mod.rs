@@ -1,5 +1,7 @@
 //! What all tasks of a consumer share, and how they report a failure.
 
+pub(crate) mod outages;
+
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -8,18 +10,18 @@ use chrono::{DateTime, Utc};
 use outbox_core::{Inbox, InboxContract, Pacer, Rate, Record, TopicPattern};
 use tokio::time::{Instant, timeout};
 
-use crate::acks::Acks;
 use crate::contract::Process;
 use crate::error::ConsumerError;
 use crate::handler::{DeadRecord, guarded};
-use crate::health::Health;
 use crate::identity::record_id;
 use crate::limits;
 use crate::metrics::Metrics;
-use crate::notices::{Notice, Notices};
-use crate::options::Options;
-use crate::outages::jitter_rng;
-use crate::postponed::Postponement;
+use crate::monitoring::health::Health;
+use crate::monitoring::notices::{Notice, Notices};
+use crate::monitoring::unavailable::Postponement;
+use crate::reader::acks::Acks;
+use crate::settings::Options;
+use crate::state::outages::jitter_rng;
 use crate::transaction::{Applier, describe};
 
 pub(crate) struct Shared<I: Inbox> {

@@ -15,7 +15,7 @@ pub(crate) struct Lanes {
     /// Wakes a worker.
     ready: Notify,
     /// Wakes the poller after a turn.
-    pub(super) turned: Notify,
+    pub(crate) turned: Notify,
 }
 
 #[derive(Default)]
@@ -29,12 +29,12 @@ struct State {
 
 /// What is in memory, running or not.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Load {
-    pub(super) lanes: usize,
-    pub(super) jobs: usize,
-    pub(super) bytes: usize,
+pub(crate) struct Load {
+    pub(crate) lanes: usize,
+    pub(crate) jobs: usize,
+    pub(crate) bytes: usize,
     /// A job was applied or dead-lettered, and a lane ended, since [`Lanes::held`].
-    pub(super) has_finished: bool,
+    pub(crate) has_finished: bool,
 }
 
 impl Load {
@@ -51,7 +51,7 @@ impl Load {
 
 /// The lanes that a worker has. It must pass them to [`Lanes::end_turn`].
 #[derive(Default)]
-pub(super) struct Turn {
+pub(crate) struct Turn {
     lanes: Vec<String>,
     load: Load,
 }
@@ -61,7 +61,7 @@ impl Lanes {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn load(&self) -> Load {
+    pub(crate) fn load(&self) -> Load {
         self.state().load
     }
 
@@ -69,19 +69,19 @@ impl Lanes {
         self.load().jobs == 0
     }
 
-    pub(super) fn has_ready(&self) -> bool {
+    pub(crate) fn has_ready(&self) -> bool {
         !self.state().ready.is_empty()
     }
 
     /// Returns the argument `held` of `inbox_fetch`.
-    pub(super) fn held(&self) -> String {
+    pub(crate) fn held(&self) -> String {
         let mut state = self.state();
         state.load.has_finished = false;
         state.held.keys().map(String::as_str).collect()
     }
 
     /// Adds the jobs of one lane, unless it is held.
-    pub(super) fn add(&self, jobs: VecDeque<Job>) {
+    pub(crate) fn add(&self, jobs: VecDeque<Job>) {
         let mut state = self.state();
         let lane = jobs.front().map(|job| job.lane().to_owned());
         if let Some(lane) = lane.filter(|lane| !state.held.contains_key(lane)) {
@@ -94,7 +94,7 @@ impl Lanes {
     }
 
     /// Takes the next job, and up to `most` jobs in all for which `joins(first, job)` holds.
-    pub(super) fn take(
+    pub(crate) fn take(
         &self,
         most: usize,
         joins: impl Fn(&Job, &Job) -> bool,
@@ -136,7 +136,7 @@ impl Lanes {
     }
 
     /// Waits until [`Lanes::take`] may succeed.
-    pub(super) async fn wait(&self) {
+    pub(crate) async fn wait(&self) {
         let next = {
             let state = self.state();
             let heads = state
@@ -152,7 +152,7 @@ impl Lanes {
     }
 
     /// Drops the jobs of a lane that its worker has not taken. They stay in the database.
-    pub(super) fn drop_rest(&self, lane: &str) {
+    pub(crate) fn drop_rest(&self, lane: &str) {
         let mut state = self.state();
         let jobs = state.held.get_mut(lane).map(std::mem::take);
         for job in jobs.unwrap_or_default() {
@@ -161,7 +161,7 @@ impl Lanes {
     }
 
     /// Returns jobs of a turn to the front of their lanes.
-    pub(super) fn put_back(&self, jobs: VecDeque<Job>) {
+    pub(crate) fn put_back(&self, jobs: VecDeque<Job>) {
         let mut state = self.state();
         for job in jobs.into_iter().rev() {
             state.load.add(&job);
@@ -171,7 +171,7 @@ impl Lanes {
         }
     }
 
-    pub(super) fn end_turn(&self, turn: Turn, has_progressed: bool) {
+    pub(crate) fn end_turn(&self, turn: Turn, has_progressed: bool) {
         let mut state = self.state();
         state.load.jobs -= turn.load.jobs;
         state.load.bytes -= turn.load.bytes;
@@ -195,7 +195,7 @@ mod tests {
     use outbox_core::DeferredMessage;
 
     use super::*;
-    use crate::contract::envelope::Envelope;
+    use crate::jobs::envelope::Envelope;
     use crate::testing::record;
 
     /// The jobs of a lane. Their offsets tell them apart.

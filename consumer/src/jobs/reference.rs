@@ -6,17 +6,17 @@ use uuid::Uuid;
 const PART: usize = 32;
 
 /// Returns the reference of `record`, which `consumer` knows by `id`.
-pub(super) fn reference(consumer: &str, id: Uuid, record: &Record) -> String {
+pub(crate) fn reference(consumer: &str, id: Uuid, record: &Record) -> String {
     let key = record.key.as_deref();
     delivery_reference(consumer, id, key, &record.payload, &record.headers)
 }
 
-pub(super) fn id_of(reference: &str) -> Uuid {
+pub(crate) fn id_of(reference: &str) -> Uuid {
     let id = reference.get(..PART).and_then(|id| id.parse().ok());
     id.unwrap_or_default()
 }
 
-pub(super) fn lane_of(reference: &str) -> &str {
+pub(crate) fn lane_of(reference: &str) -> &str {
     reference.get(2 * PART..).unwrap_or_default()
 }
 

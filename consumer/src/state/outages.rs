@@ -9,8 +9,8 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::limits;
-use crate::notices::{Notice, Notices};
-use crate::shared::{End, Shared};
+use crate::monitoring::notices::{Notice, Notices};
+use crate::state::{End, Shared};
 
 /// What the inbox is called in alerts.
 pub(crate) const INBOX: &str = "the inbox";

@@ -8,8 +8,8 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::handler::HandlerError;
-use crate::notices::{Notice, Notices};
-use crate::outages::DEPENDENCY;
+use crate::monitoring::notices::{Notice, Notices};
+use crate::state::outages::DEPENDENCY;
 
 /// The least time between two warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);

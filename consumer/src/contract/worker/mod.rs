@@ -1,6 +1,6 @@
 //! Gives each of a sequence of jobs an outcome: applied, skipped, deferred or dead-lettered.
 
-mod deferring;
+mod deferral;
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
@@ -13,13 +13,13 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::attempt::{APPLY, Attempt, Begun, DEFER, FINAL, Failed, Slot, WAITS, attempt};
-use super::job::{Failure, Job, Origin};
 use crate::consumer::DeadPolicy;
-use crate::outages::{DEPENDENCY, INBOX, Outages, outage_pause};
-use crate::postponed::Postponement;
-use crate::queue::BufferReceiver;
-use crate::shared::{End, Shared};
-use deferring::Reason;
+use crate::jobs::job::{Failure, Job, Origin};
+use crate::monitoring::unavailable::Postponement;
+use crate::reader::buffer::BufferReceiver;
+use crate::state::outages::{DEPENDENCY, INBOX, Outages, outage_pause};
+use crate::state::{End, Shared};
+use deferral::Reason;
 
 /// The longest wait in memory. A later instant could overflow.
 const WAIT_MAX: Duration = Duration::from_secs(365 * 86_400);

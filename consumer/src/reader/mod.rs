@@ -5,6 +5,12 @@
 //! records out and fetches them again when the buffer has room. So a poisoned or slow key costs no
 //! memory and stalls no other worker, however long it takes.
 
+pub(crate) mod acks;
+pub(crate) mod buffer;
+mod failures;
+mod fetch;
+mod progress;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,18 +21,18 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::acks::Acks;
-use crate::failures::Failures;
-use crate::health::Health;
 use crate::identity::{choose_id, record_id};
 use crate::limits;
+use crate::maintenance::ReaderStatus;
 use crate::metrics::Metrics;
-use crate::notices::{Notice, Notices};
-use crate::outages::outage_pause;
-use crate::progress::Progress;
-use crate::queue::{BufferSender, Item, SharedProgress, worker_of};
-use crate::reading::Fetch;
-use crate::reporter::ReaderStatus;
+use crate::monitoring::health::Health;
+use crate::monitoring::notices::{Notice, Notices};
+use crate::reader::acks::Acks;
+use crate::reader::buffer::{BufferSender, Item, SharedProgress, worker_of};
+use crate::reader::failures::Failures;
+use crate::reader::fetch::Fetch;
+use crate::reader::progress::Progress;
+use crate::state::outages::outage_pause;
 
 /// After this long, a source without records is taken to have none.
 const EMPTY_AFTER: Duration = Duration::from_secs(1);
@@ -592,4 +598,5 @@ impl Partition {
 }
 
 #[cfg(test)]
+#[path = "../../tests/unit/reader.rs"]
 mod tests;

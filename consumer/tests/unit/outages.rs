@@ -7,7 +7,7 @@ use outbox_core::{Alert, AlertKind, AlertSink, AlertState};
 
 use super::*;
 use crate::HandlerError;
-use crate::notices::{Notice, Notices};
+use crate::monitoring::notices::{Notice, Notices};
 
 /// Records the alerts.
 #[derive(Default)]

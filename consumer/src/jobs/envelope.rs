@@ -5,23 +5,23 @@ use outbox_core::{Headers, Record, TOMBSTONE_HEADER};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Envelope {
-    pub(super) topic: String,
-    pub(super) content_type: Option<String>,
-    pub(super) headers: Headers,
+pub(crate) struct Envelope {
+    pub(crate) topic: String,
+    pub(crate) content_type: Option<String>,
+    pub(crate) headers: Headers,
     /// Always null, because a [`Record`] has only text headers.
     #[serde(skip_deserializing)]
     raw_headers: (),
-    pub(super) time: DateTime<Utc>,
+    pub(crate) time: DateTime<Utc>,
     #[serde(default)]
     tombstone: bool,
     /// When the first attempt failed, for the retry policy's `max_age`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) failing_since: Option<DateTime<Utc>>,
+    pub(crate) failing_since: Option<DateTime<Utc>>,
 }
 
 impl Envelope {
-    pub(super) fn write(record: &Record, failing_since: Option<DateTime<Utc>>) -> Vec<u8> {
+    pub(crate) fn write(record: &Record, failing_since: Option<DateTime<Utc>>) -> Vec<u8> {
         let envelope = Self {
             topic: record.partition.topic.to_string(),
             content_type: record.content_type.clone(),
@@ -35,7 +35,7 @@ impl Envelope {
     }
 
     /// Sets `failing_since` in a stored envelope, and keeps the fields of other writers.
-    pub(super) fn amend(json: &[u8], failing_since: Option<DateTime<Utc>>) -> Vec<u8> {
+    pub(crate) fn amend(json: &[u8], failing_since: Option<DateTime<Utc>>) -> Vec<u8> {
         let amended = failing_since.and_then(|since| {
             let mut fields: serde_json::Map<_, _> = serde_json::from_slice(json).ok()?;
             fields.insert("failing_since".to_owned(), serde_json::json!(since));
@@ -44,7 +44,7 @@ impl Envelope {
         amended.unwrap_or_else(|| json.to_vec())
     }
 
-    pub(super) fn read(json: &[u8]) -> serde_json::Result<Self> {
+    pub(crate) fn read(json: &[u8]) -> serde_json::Result<Self> {
         let mut envelope: Self = serde_json::from_slice(json)?;
         if envelope.tombstone {
             let headers = &mut envelope.headers;

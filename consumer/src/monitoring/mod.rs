@@ -1,0 +1,5 @@
+//! What operators see: the health check and alerts.
+
+pub(crate) mod health;
+pub(crate) mod notices;
+pub(crate) mod unavailable;
