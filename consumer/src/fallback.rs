@@ -8,32 +8,32 @@ use outbox_core::Inbox;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::consumer::DeadPolicy;
-use crate::handler::DeadRecord;
-use crate::monitoring::unavailable::Postponement;
+use crate::handler::{DeadRecord, Postponement};
+use crate::monitoring::unavailable::DEPENDENCY;
 use crate::reader::buffer::{BufferReceiver, Item};
-use crate::state::outages::{DEPENDENCY, INBOX, Outages};
-use crate::state::{End, Shared};
+use crate::settings::DeadPolicy;
+use crate::state::outages::{INBOX, Outages};
+use crate::state::{End, State};
 use crate::transaction::{Applied, Begun, Failed, RecordFailure};
 
 /// Applies what comes through `buffer` until `stop`.
 ///
 /// A transaction in flight is finished; a pause is cut short; what waits in the buffer is left.
 pub(crate) async fn work<I: Inbox>(
-    shared: Arc<Shared<I>>,
-    queue: BufferReceiver,
+    state: Arc<State<I>>,
+    buffer: BufferReceiver,
     stop: CancellationToken,
 ) -> End {
     let mut worker = Worker {
-        size: shared.options.batch,
-        outages: Outages::new(shared.clone(), stop.clone()),
-        shared,
+        size: state.settings.batch,
+        outages: Outages::new(state.clone(), stop.clone()),
+        state,
         stop: stop.clone(),
-        queue,
+        buffer,
         begun: None,
     };
     loop {
-        let items = stop.run_until_cancelled(worker.queue.next(worker.shared.options.batch));
+        let items = stop.run_until_cancelled(worker.buffer.next(worker.state.settings.batch));
         let Some(items) = items.await.filter(|items| !items.is_empty()) else {
             return End::Stop;
         };
@@ -44,9 +44,9 @@ pub(crate) async fn work<I: Inbox>(
 }
 
 struct Worker<I: Inbox> {
-    shared: Arc<Shared<I>>,
+    state: Arc<State<I>>,
     stop: CancellationToken,
-    queue: BufferReceiver,
+    buffer: BufferReceiver,
     /// Records in the next transaction: small after a failure, growing again with success.
     size: usize,
     /// For what is applied next, without a pause before it.
@@ -64,32 +64,32 @@ impl<I: Inbox> Worker<I> {
             if self.stop.is_cancelled() {
                 return Err(End::Stop);
             }
-            let joins = |item: &&Item| self.shared.applier.may_share(first.handler, item.handler);
+            let joins = |item: &&Item| self.state.applier.may_share(first.handler, item.handler);
             let mut size = 1 + items
                 .iter()
                 .take(self.size)
                 .skip(1)
                 .take_while(joins)
                 .count();
-            if let Some(pacer) = &self.shared.pacer {
+            if let Some(pacer) = &self.state.pacer {
                 let (turn, wait) = pacer.turn(size);
                 size = turn;
                 self.outages.pause(wait).await?;
             }
             let (batch, rest) = items.split_at(size);
             // A rate limit may delay the next records.
-            let more = self.shared.pacer.is_none() && (!rest.is_empty() || self.queue.has_more());
+            let more = self.state.pacer.is_none() && (!rest.is_empty() || self.buffer.has_more());
             if let [item] = batch {
                 self.apply_alone(item, more).await?;
             } else if let Err(RecordFailure { after, error, .. }) =
                 self.attempt(batch, 1, more).await?
             {
-                self.shared.metrics.batches_split.increment(1);
+                self.state.metrics.batches_split.increment(1);
                 tracing::debug!(size, after, %error, "batch failed; splitting it");
                 self.size = after.unwrap_or(size / 2).clamp(1, size - 1);
                 continue;
             }
-            self.size = (self.size * 2).min(self.shared.options.batch);
+            self.size = (self.size * 2).min(self.state.settings.batch);
             items = rest;
         }
         Ok(())
@@ -105,15 +105,15 @@ impl<I: Inbox> Worker<I> {
                 return Ok(());
             };
             let since = Utc::now() - since.get_or_insert_with(Instant::now).elapsed();
-            let delay = self.shared.backoff(attempts, since);
+            let delay = self.state.backoff(attempts, since);
             let Some(delay) = delay.filter(|_| !failure.permanent) else {
                 return self
                     .dead_letter_or_stop(item, attempts, failure.error)
                     .await;
             };
-            self.shared
+            self.state
                 .retrying(&item.record, attempts, delay, &failure.error);
-            let _stalled = self.queue.stall();
+            let _stalled = self.buffer.stall();
             self.outages.pause(delay).await?;
         }
     }
@@ -127,7 +127,7 @@ impl<I: Inbox> Worker<I> {
     ) -> Result<Result<(), RecordFailure>, End> {
         loop {
             let begun = self.begun.take();
-            match self.shared.applier.apply(items, attempt, begun, more).await {
+            match self.state.applier.apply(items, attempt, begun, more).await {
                 Ok((applied, next)) => {
                     self.begun = next;
                     self.outages.end_all();
@@ -141,11 +141,11 @@ impl<I: Inbox> Worker<I> {
                 Err(Failed::Outage(error)) => self.outages.wait(INBOX, error).await?,
                 Err(Failed::Postponed(postponement, error, records)) => {
                     self.outages.end(INBOX);
-                    self.shared.postponed(records, postponement, &error);
+                    self.state.postponed(records, postponement, &error);
                     match postponement {
                         Postponement::Unavailable => self.outages.wait(DEPENDENCY, error).await?,
                         Postponement::RetryAfter(delay) => {
-                            let _stalled = self.queue.stall();
+                            let _stalled = self.buffer.stall();
                             self.outages.pause(delay).await?;
                         }
                     }
@@ -161,12 +161,12 @@ impl<I: Inbox> Worker<I> {
         attempts: u32,
         error: String,
     ) -> Result<(), End> {
-        if self.shared.options.on_dead == DeadPolicy::Stop {
-            return Err(self.shared.stop_at(&item.record, attempts, &error));
+        if self.state.settings.on_dead == DeadPolicy::Stop {
+            return Err(self.state.stop_at(&item.record, attempts, &error));
         }
         // Without its dead letter the record would be lost, so every error is retried.
         while let Err(why) = self
-            .shared
+            .state
             .applier
             .store_dead_letter(item, attempts, &error)
             .await
@@ -175,25 +175,25 @@ impl<I: Inbox> Worker<I> {
             self.outages.wait(INBOX, why).await?;
         }
         self.outages.end_all();
-        self.shared.acks.finish(&item.progress, item.record.offset);
-        self.shared.finished.fetch_add(1, Ordering::Relaxed);
+        self.state.acks.finish(&item.progress, item.record.offset);
+        self.state.finished.fetch_add(1, Ordering::Relaxed);
         let dead = DeadRecord {
             id: item.id,
             record: item.record.clone(),
             attempts,
             error,
         };
-        self.shared.dead_lettered(&dead).await;
+        self.state.report_dead_letter(&dead).await;
         Ok(())
     }
 
     fn finish(&self, items: &[Item], applied: Applied) {
         for item in items {
-            self.shared.acks.finish(&item.progress, item.record.offset);
+            self.state.acks.finish(&item.progress, item.record.offset);
         }
         let finished = items.len() as u64;
-        self.shared.finished.fetch_add(finished, Ordering::Relaxed);
-        let metrics = &self.shared.metrics;
+        self.state.finished.fetch_add(finished, Ordering::Relaxed);
+        let metrics = &self.state.metrics;
         metrics.applied.increment(applied.fresh as u64);
         metrics.duplicates.increment(applied.duplicates as u64);
         let oldest = items.iter().map(|item| item.record.timestamp).min();

@@ -11,10 +11,11 @@ use std::future::{Future, poll_fn};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 pub(crate) use commitsend_lite::internal::Loan;
 pub use commitsend_lite::{HandlerError, HandlerTx};
-use outbox_core::Record;
+use outbox_core::{Class, Record};
 use uuid::Uuid;
 
 /// The future of a handler.
@@ -37,6 +38,27 @@ pub struct DeadRecord {
     pub attempts: u32,
     /// The last error.
     pub error: String,
+}
+
+/// A handler's request to run later, without using an attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Postponement {
+    Unavailable,
+    RetryAfter(Duration),
+}
+
+impl Postponement {
+    pub(crate) fn of(error: &HandlerError) -> Option<Self> {
+        let postponement = error.delay().map_or(Self::Unavailable, Self::RetryAfter);
+        (error.class() == Class::Outage).then_some(postponement)
+    }
+
+    pub(crate) fn delay(self) -> Option<Duration> {
+        match self {
+            Self::Unavailable => None,
+            Self::RetryAfter(delay) => Some(delay),
+        }
+    }
 }
 
 /// A handler of either kind.

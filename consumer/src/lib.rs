@@ -20,29 +20,35 @@
 //! # }
 //! ```
 //!
-//! The handler's writes and the inbox row that says "this id was applied" commit in one
+//! The handler's writes and the inbox row for the message's id commit in one
 //! transaction, and the offset is committed after it. A crash anywhere in between means that the
 //! record is read again, found in the inbox, and skipped.
 //!
-//! A tour, in reading order:
+//! [`Consumer`] is the builder. A handler receives a [`HandlerTx`], and may return a
+//! [`HandlerError`]. The crate's `README.md` has the rules that the runtimes of all languages share.
 //!
-//! - [`Consumer`]: the builder. `running`: the start and the end of a run.
-//! - [`HandlerTx`], [`HandlerError`]: what a handler is given and what it may answer.
-//! - `reader`: one task that fetches, spreads records over the workers by key, commits offsets.
-//!   `acks` has it commit early. A consumer [without a broker](Consumer::without_broker) has none.
-//! - `queue`: the bounded queue in front of each worker.
-//! - `contract`: the workers on PostgreSQL and MySQL, and the queue in the database.
-//! - `worker`, `transaction`: the workers on any other inbox, which retry in memory.
-//! - `reading`, `progress`: what a source said, and which offset may be committed on account of it. Pure.
-//! - [`record_id`]: the identity by which a record is recognised.
-//! - [`Replies`], [`reply()`]: request and reply, each a message.
-//! - [`metrics`], [`Health`], `notices`, `postponed`, `reporter`: what an operator sees.
-//! - [`testing`]: a source and an inbox in memory, to test handlers with.
+//! # Layers
+//! A module imports only from the rows below its own. A test checks the code against this table.
+//!
+//! | modules | purpose |
+//! |---|---|
+//! | `consumer` | The builder, and the start and the end of a run |
+//! | `contract` | The workers on PostgreSQL and MySQL, and the fetch from the queue in the database |
+//! | `fallback` | The workers on any other inbox, which retry in memory |
+//! | `maintenance` | Heartbeats, progress reports and pruning |
+//! | `state` | What all tasks share, and how they wait for the end of an outage |
+//! | `jobs`, `transaction` | The messages in memory with their scheduler, and the calls of handlers |
+//! | `reader` | Fetches from a broker, fills each worker's buffer, and commits offsets |
+//! | `monitoring`, `metrics` | [`Health`], alerts and [metrics](mod@crate::metrics) |
+//! | `settings`, `request`, `identity` | The defaults, [`Replies`] and [`record_id`] |
+//! | `handler`, `backoff`, `testing` | A handler's types, pauses, and [in-memory ports](testing) |
+//! | `partitioner`, `limits`, `error` | The worker of each key, constants and errors |
 
 pub mod limits;
 pub mod metrics;
 pub mod testing;
 
+mod backoff;
 mod consumer;
 mod contract;
 mod error;
@@ -52,6 +58,7 @@ mod identity;
 mod jobs;
 mod maintenance;
 mod monitoring;
+mod partitioner;
 mod reader;
 mod request;
 mod settings;
@@ -63,9 +70,10 @@ mod transaction;
 mod tests;
 
 pub use commitsend_lite::Handlers;
-pub use consumer::{Consumer, DeadPolicy};
+pub use consumer::Consumer;
 pub use error::ConsumerError;
 pub use handler::{DeadRecord, HandlerError, HandlerTx};
 pub use identity::record_id;
 pub use monitoring::health::{Health, HealthState};
 pub use request::{CORRELATION_ID, REPLY_TO, Replies, Waiting, reply};
+pub use settings::DeadPolicy;

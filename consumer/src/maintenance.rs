@@ -8,49 +8,33 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use chrono::{DateTime, Utc};
 use outbox_core::{ConsumerReport, Inbox, InboxHeartbeat};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::consumer::DeadPolicy;
 use crate::limits;
+use crate::reader::status::ReaderStatus;
+use crate::settings::DeadPolicy;
 use crate::state::outages::{INBOX, Outages};
-use crate::state::{End, Shared};
+use crate::state::{End, State};
 use crate::transaction::{describe, with_timeout};
 
 const PRUNE_INTERVAL: Duration = Duration::from_secs(600);
 
-/// The reader's part of a progress report.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct ReaderStatus {
-    /// The enqueue time of the oldest record that a worker has, or the time since which part of the
-    /// source is unreadable.
-    pub(crate) waits_since: Option<DateTime<Utc>>,
-    /// Records in the source that are not finished; `None` if that is unknown.
-    pub(crate) waiting: Option<u64>,
-    /// A record has arrived, or there is none to read.
-    pub(crate) has_fetched: bool,
-    /// A worker has a record.
-    pub(crate) is_busy: bool,
-    /// Records that the source deleted unread, and that no heartbeat has carried yet.
-    pub(crate) lost: u64,
-}
-
 /// Dropping it loses one report at most.
-pub(crate) struct Reporter<I: Inbox> {
-    shared: Arc<Shared<I>>,
+pub(crate) struct Maintenance<I: Inbox> {
+    state: Arc<State<I>>,
     status: watch::Sender<ReaderStatus>,
     rates: Rates,
     /// The last report failed, and that was logged.
     is_failing: bool,
 }
 
-impl<I: Inbox> Reporter<I> {
-    pub(crate) fn new(shared: Arc<Shared<I>>, status: watch::Sender<ReaderStatus>) -> Self {
+impl<I: Inbox> Maintenance<I> {
+    pub(crate) fn new(state: Arc<State<I>>, status: watch::Sender<ReaderStatus>) -> Self {
         Self {
-            shared,
+            state,
             status,
             rates: Rates::new(),
             is_failing: false,
@@ -59,14 +43,14 @@ impl<I: Inbox> Reporter<I> {
 
     /// Reports each status of the reader to an inbox without the contract's functions.
     pub(crate) async fn send_reports(mut self) {
-        let (shared, mut statuses) = (self.shared.clone(), self.status.subscribe());
+        let (state, mut statuses) = (self.state.clone(), self.status.subscribe());
         while statuses.changed().await.is_ok() {
             let status = *statuses.borrow_and_update();
             if status.has_fetched || status.waits_since.is_some() {
-                let finished = shared.finished.load(Ordering::Relaxed);
+                let finished = state.finished.load(Ordering::Relaxed);
                 let report = self.rates.report(status, finished);
-                let (inbox, instance) = (&shared.applier.inbox, &shared.options.instance);
-                let sent = inbox.report(shared.consumer(), instance, &report);
+                let (inbox, instance) = (&state.applier.inbox, &state.settings.instance);
+                let sent = inbox.report(state.consumer(), instance, &report);
                 match timeout(limits::REPORT_INTERVAL, sent).await {
                     Ok(sent) => self.log(sent.map_err(describe)),
                     Err(_) => tracing::debug!("timed out writing a progress report"),
@@ -77,9 +61,9 @@ impl<I: Inbox> Reporter<I> {
 
     /// Records that the process starts. Waits for the database.
     pub(crate) async fn start(&self, stop: &CancellationToken) -> Result<(), End> {
-        let mut outages = Outages::new(self.shared.clone(), stop.clone());
+        let mut outages = Outages::new(self.state.clone(), stop.clone());
         loop {
-            let sent = stop.run_until_cancelled(heartbeat(&self.shared, "start", 0, None));
+            let sent = stop.run_until_cancelled(heartbeat(&self.state, "start", 0, None));
             match sent.await.ok_or(End::Stop)? {
                 Ok(()) => break,
                 Err(error) => outages.wait(INBOX, error).await?,
@@ -92,13 +76,13 @@ impl<I: Inbox> Reporter<I> {
     /// Sends a heartbeat for each status of the reader, and also while the reader waits for its
     /// source.
     pub(crate) async fn send_heartbeats(mut self) {
-        let (shared, mut statuses) = (self.shared.clone(), self.status.subscribe());
-        let silence_max = shared.options.report_interval.mul_f32(1.5);
+        let (state, mut statuses) = (self.state.clone(), self.status.subscribe());
+        let silence_max = state.settings.report_interval.mul_f32(1.5);
         loop {
             let _ = timeout(silence_max, statuses.changed()).await;
             let status = *statuses.borrow_and_update();
-            let finished = shared.finished.load(Ordering::Relaxed);
-            let is_idle = !status.is_busy && shared.process.lanes.is_empty();
+            let finished = state.finished.load(Ordering::Relaxed);
+            let is_idle = !status.is_busy && state.process.scheduler.is_empty();
             let has_progressed = finished > self.rates.finished || is_idle;
             let event = match status.has_fetched && has_progressed {
                 true => "progress",
@@ -106,11 +90,11 @@ impl<I: Inbox> Reporter<I> {
             };
             let report = self.rates.report(status, finished);
             let report = status.has_fetched.then_some(&report);
-            let mut sent = heartbeat(&shared, event, status.lost, report).await;
+            let mut sent = heartbeat(&state, event, status.lost, report).await;
             self.log(sent.clone());
             // Without heartbeats, other processes would take this one for crashed.
             if sent.is_err() && report.is_some() {
-                sent = heartbeat(&shared, event, status.lost, None).await;
+                sent = heartbeat(&state, event, status.lost, None).await;
             }
             if sent.is_ok() {
                 self.status.send_if_modified(|now| {
@@ -122,7 +106,7 @@ impl<I: Inbox> Reporter<I> {
     }
 
     fn log(&mut self, sent: Result<(), String>) {
-        let consumer = self.shared.consumer();
+        let consumer = self.state.consumer();
         match &sent {
             Ok(()) => {}
             Err(error) if self.is_failing => {
@@ -139,55 +123,55 @@ impl<I: Inbox> Reporter<I> {
 }
 
 async fn heartbeat<I: Inbox>(
-    shared: &Shared<I>,
+    state: &State<I>,
     event: &str,
     lost: u64,
     report: Option<&ConsumerReport>,
 ) -> Result<(), String> {
     let heartbeat = InboxHeartbeat {
-        consumer: shared.consumer(),
-        instance: &shared.options.instance,
+        consumer: state.consumer(),
+        instance: &state.settings.instance,
         event,
         lost,
         report,
     };
-    let has_crashed = with_timeout("heartbeat", shared.contract().heartbeat(heartbeat)).await?;
+    let has_crashed = with_timeout("heartbeat", state.contract().heartbeat(heartbeat)).await?;
     // The search for a message that kills the process ends with a dead letter.
-    let careful = has_crashed && shared.options.on_dead != DeadPolicy::Stop;
-    shared.process.careful.store(careful, Ordering::Relaxed);
+    let careful = has_crashed && state.settings.on_dead != DeadPolicy::Stop;
+    state.process.careful.store(careful, Ordering::Relaxed);
     Ok(())
 }
 
 /// Takes the reader's part in health and reports for a consumer without a broker. The database
 /// adds what waits in the queue.
 pub(crate) async fn report_without_broker<I: Inbox>(
-    shared: Arc<Shared<I>>,
+    state: Arc<State<I>>,
     status: watch::Sender<ReaderStatus>,
 ) {
-    shared.process.polled.notified().await;
-    shared.health.set_broker(true, true);
+    state.process.polled.notified().await;
+    state.health.set_broker(true, true);
     sleep(limits::COMMIT_INTERVAL).await;
     loop {
         status.send_modify(|status| status.has_fetched = true);
-        sleep(shared.options.report_interval).await;
+        sleep(state.settings.report_interval).await;
     }
 }
 
 /// Records a graceful shutdown. Without it, the next start counts as one after a crash.
-pub(crate) async fn stop<I: Inbox>(shared: &Shared<I>, lost: u64) {
+pub(crate) async fn stop<I: Inbox>(state: &State<I>, lost: u64) {
     let limit = limits::STOP_COMMIT_MAX + limits::STOP_CLOSE_MAX;
-    let sent = timeout(limit, heartbeat(shared, "stop", lost, None)).await;
+    let sent = timeout(limit, heartbeat(state, "stop", lost, None)).await;
     if let Err(error) = sent.unwrap_or_else(|elapsed| Err(elapsed.to_string())) {
-        let consumer = shared.consumer();
+        let consumer = state.consumer();
         tracing::warn!(consumer, error, "failed to record the shutdown");
     }
 }
 
 /// Prunes inbox rows that are older than `age`, now and at intervals.
-pub(crate) async fn prune<I: Inbox>(shared: Arc<Shared<I>>, age: Duration) {
-    let consumer = shared.consumer();
+pub(crate) async fn prune<I: Inbox>(state: Arc<State<I>>, age: Duration) {
+    let consumer = state.consumer();
     loop {
-        if let Err(error) = shared.contract().prune_consumer(consumer, age).await {
+        if let Err(error) = state.contract().prune_consumer(consumer, age).await {
             tracing::warn!(consumer, %error, "failed to prune the inbox");
         }
         sleep(PRUNE_INTERVAL).await;

@@ -6,7 +6,6 @@ use outbox_core::RetryPolicy;
 use outbox_core::limits::NAME_BYTES_MAX;
 use uuid::Uuid;
 
-use crate::consumer::DeadPolicy;
 use crate::error::ConsumerError;
 use crate::handler::DeadLetterCallback;
 use crate::limits;
@@ -16,7 +15,18 @@ const MAX_PENDING: usize = 1_000;
 /// Other processes take a minute of silence for a crash.
 const REPORT_INTERVAL_MAX_MS: usize = 30_000;
 
-pub(crate) struct Options {
+/// What happens when a record fails permanently, or has used all its attempts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum DeadPolicy {
+    /// It is kept as a dead letter in the inbox's database, and the later records continue.
+    #[default]
+    Skip,
+    /// The consumer ends with [`ConsumerError::Stopped`]. The record is not kept and its offset
+    /// not committed: the next run starts with it.
+    Stop,
+}
+
+pub(crate) struct Settings {
     pub(crate) workers: usize,
     pub(crate) batch: usize,
     pub(crate) retry: RetryPolicy,
@@ -31,7 +41,7 @@ pub(crate) struct Options {
     pub(crate) shutdown_timeout: Duration,
 }
 
-impl Options {
+impl Settings {
     pub(crate) fn new(batch: usize) -> Self {
         let mut instance = whoami::hostname().unwrap_or_else(|_| Uuid::now_v7().to_string());
         instance.truncate(instance.floor_char_boundary(NAME_BYTES_MAX));

@@ -35,7 +35,7 @@ pub fn record(topic: &str, key: &str, payload: impl Into<Bytes>) -> Record {
 /// Returns the worker, counted from 0, that applies `record`. It helps to test handlers that wait
 /// for each other.
 pub fn worker_of(record: &Record, workers: usize) -> usize {
-    crate::reader::buffer::worker_of(record, workers)
+    crate::partitioner::worker_of(record, workers)
 }
 
 /// A source in memory. Clones are the same source. [`Source::changed`] wakes one waiting consumer

@@ -7,9 +7,8 @@ use outbox_core::{Class, Inbox, InboxError, Record};
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
-use crate::handler::{Handler, HandlerError, HandlerTx, Loan, guarded};
+use crate::handler::{Handler, HandlerError, HandlerTx, Loan, Postponement, guarded};
 use crate::limits;
-use crate::monitoring::unavailable::Postponement;
 use crate::reader::buffer::Item;
 
 /// What transactions need to know, shared by all workers.

@@ -15,27 +15,16 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use crate::contract::Process;
 use crate::error::ConsumerError;
 use crate::handler::{DeadRecord, Handler, HandlerError, HandlerTx};
+use crate::jobs::Process;
 use crate::limits;
 use crate::metrics::Metrics;
 use crate::monitoring::health::{Health, StopOnDrop};
 use crate::monitoring::notices::Notices;
-use crate::settings::Options;
-use crate::state::{Shared, SharedPacer};
+use crate::settings::{DeadPolicy, Settings};
+use crate::state::{SharedPacer, State};
 use crate::transaction::{self, Applier};
-
-/// What happens when a record fails permanently, or has used all its attempts.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum DeadPolicy {
-    /// It is kept as a dead letter in the inbox's database, and the later records continue.
-    #[default]
-    Skip,
-    /// The consumer ends with [`ConsumerError::Stopped`]. The record is not kept and its offset
-    /// not committed: the next run starts with it.
-    Stop,
-}
 
 /// Reads records and applies each exactly once. See the crate's documentation for an example.
 ///
@@ -47,9 +36,9 @@ pub struct Consumer<I: Inbox> {
     inbox: I,
     name: String,
     handlers: Vec<(String, Handler<I::Tx>)>,
-    options: Options,
+    settings: Settings,
     /// The capacity of each worker's buffer, in records. Only tests lower it.
-    queue: usize,
+    buffer: usize,
     health: Health,
     attempt_timeout: Duration,
     /// Calls of handlers may share a transaction.
@@ -70,8 +59,8 @@ impl<I: Inbox> Consumer<I> {
             inbox,
             name: String::new(),
             handlers: Vec::new(),
-            options: Options::new(batch),
-            queue: limits::QUEUE_RECORDS_MAX,
+            settings: Settings::new(batch),
+            buffer: limits::QUEUE_RECORDS_MAX,
             health: Health::default(),
             attempt_timeout: limits::ATTEMPT_TIMEOUT,
             shares: false,
@@ -132,7 +121,7 @@ impl<I: Inbox> Consumer<I> {
     /// How many records of different keys are applied at a time. Default 4, at most 256. Each
     /// worker uses one connection of the inbox's pool.
     pub fn workers(mut self, workers: usize) -> Self {
-        self.options.workers = workers;
+        self.settings.workers = workers;
         self
     }
 
@@ -142,7 +131,7 @@ impl<I: Inbox> Consumer<I> {
     /// With it, handlers of single records share transactions too. That is faster, but when one
     /// fails, those before it in the transaction run again.
     pub fn batch(mut self, records: usize) -> Self {
-        (self.options.batch, self.shares) = (records, true);
+        (self.settings.batch, self.shares) = (records, true);
         self
     }
 
@@ -153,47 +142,47 @@ impl<I: Inbox> Consumer<I> {
 
     /// Shortens the workers' buffers, so that workers fall behind all the time.
     #[cfg(test)]
-    pub(crate) fn queue(mut self, records: usize) -> Self {
-        self.queue = records;
+    pub(crate) fn buffer(mut self, records: usize) -> Self {
+        self.buffer = records;
         self
     }
 
     /// When a failed record is tried again. `max_age` counts from its first failure. On PostgreSQL
     /// and MySQL, attempts survive a restart. Other inboxes count them in memory.
     pub fn retry(mut self, policy: RetryPolicy) -> Self {
-        self.options.retry = policy;
+        self.settings.retry = policy;
         self
     }
 
     /// Sets the retry policy's attempts before a record is dead-lettered. Default 12.
     pub fn max_attempts(mut self, attempts: u32) -> Self {
-        self.options.retry.max_attempts = Some(attempts);
+        self.settings.retry.max_attempts = Some(attempts);
         self
     }
 
     /// Sets the retry policy's wait after the first failure. Default 1 s.
     pub fn initial_backoff(mut self, wait: Duration) -> Self {
-        self.options.retry.initial = wait;
+        self.settings.retry.initial = wait;
         self
     }
 
     /// Sets the retry policy's longest wait. Default 5 min.
     pub fn max_backoff(mut self, wait: Duration) -> Self {
-        self.options.retry.max = wait;
+        self.settings.retry.max = wait;
         self
     }
 
     /// What happens after a record's last attempt. Default: skip, with a dead letter. It replaces
     /// [`Consumer::on_dead_block_key`].
     pub fn on_dead(mut self, policy: DeadPolicy) -> Self {
-        (self.options.on_dead, self.options.block_key) = (policy, false);
+        (self.settings.on_dead, self.settings.block_key) = (policy, false);
         self
     }
 
     /// Holds a key after its dead letter, until an operator redrives or forgets the letter. It
     /// replaces [`Consumer::on_dead`], and needs an inbox on PostgreSQL or MySQL.
     pub fn on_dead_block_key(mut self) -> Self {
-        (self.options.on_dead, self.options.block_key) = (DeadPolicy::Skip, true);
+        (self.settings.on_dead, self.settings.block_key) = (DeadPolicy::Skip, true);
         self
     }
 
@@ -204,47 +193,47 @@ impl<I: Inbox> Consumer<I> {
         F: Fn(DeadRecord) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<(), HandlerError>> + Send + 'static,
     {
-        self.options.on_dead_letter = Some(Box::new(move |dead| Box::pin(callback(dead))));
+        self.settings.on_dead_letter = Some(Box::new(move |dead| Box::pin(callback(dead))));
         self
     }
 
     /// The most unacknowledged deliveries of a broker's queue. Default 1,000. It applies to inboxes
     /// on PostgreSQL and MySQL.
     pub fn max_pending(mut self, records: usize) -> Self {
-        self.options.max_pending = records;
+        self.settings.max_pending = records;
         self
     }
 
     /// Takes a record's id from this header, if it holds a UUID.
     pub fn id_header(mut self, name: impl Into<String>) -> Self {
-        self.options.id_header = Some(name.into());
+        self.settings.id_header = Some(name.into());
         self
     }
 
     /// This process's name in reports, of 1 to 63 bytes. Default: the host name. Keep it across
     /// restarts, and give each process of a consumer its own.
     pub fn instance(mut self, name: impl Into<String>) -> Self {
-        self.options.instance = name.into();
+        self.settings.instance = name.into();
         self
     }
 
     /// The time between progress reports. Default 10 s, at most 30 s.
     pub fn report_interval(mut self, interval: Duration) -> Self {
-        self.options.report_interval = interval;
+        self.settings.report_interval = interval;
         self
     }
 
     /// Prunes this consumer's inbox rows that are older than `age`, every 10 minutes. It must exceed
     /// the broker's retention, and needs an inbox on PostgreSQL or MySQL. Default: keep all rows.
     pub fn inbox_retention(mut self, age: Duration) -> Self {
-        self.options.inbox_retention = Some(age);
+        self.settings.inbox_retention = Some(age);
         self
     }
 
     /// How long a shutdown waits for running handlers. Default 6 s. Committing offsets and leaving
     /// the group take up to 4 s more.
     pub fn shutdown_timeout(mut self, limit: Duration) -> Self {
-        self.options.shutdown_timeout = limit;
+        self.settings.shutdown_timeout = limit;
         self
     }
 
@@ -297,9 +286,9 @@ impl<I: Inbox> Consumer<I> {
         let patterns = self.check()?;
         let (notices, notifying) = Notices::new(&self.name, self.alerts);
         let handlers = self.handlers.into_iter().map(|(_, handler)| handler);
-        let shared = Arc::new(Shared {
+        let state = Arc::new(State {
             metrics: Arc::new(Metrics::new(&self.name)),
-            process: Process::new(&self.name, self.options.workers),
+            process: Process::new(&self.name, self.settings.workers),
             applier: Applier {
                 consumer: self.name,
                 inbox: self.inbox,
@@ -310,7 +299,7 @@ impl<I: Inbox> Consumer<I> {
             patterns,
             has_broker: self.source.inbox_name().is_none(),
             acks: Arc::default(),
-            options: self.options,
+            settings: self.settings,
             pacer: self.rate.map(SharedPacer::new),
             finished: AtomicU64::new(0),
             notices,
@@ -318,7 +307,7 @@ impl<I: Inbox> Consumer<I> {
         });
         let mut notifier = JoinSet::new();
         notifier.spawn(notifying);
-        let result = run::run(shared, self.source, self.queue, shutdown.child_token()).await;
+        let result = run::run(state, self.source, self.buffer, shutdown.child_token()).await;
         // All senders are dropped by now, so the task ends after it has sent the pending alerts.
         let _ = timeout(limits::STOP_NOTICES_MAX, notifier.join_next()).await;
         result
@@ -338,7 +327,7 @@ impl<I: Inbox> Consumer<I> {
             });
         }
         let has_contract = self.inbox.contract().is_some();
-        self.options.check(&self.name, has_contract)?;
+        self.settings.check(&self.name, has_contract)?;
         match self.source.inbox_name() {
             Some(_) if !has_contract => {
                 let (consumer, option) = (consumer(), "the source inbox:");

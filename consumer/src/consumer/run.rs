@@ -9,70 +9,71 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::contract::access::{self, Recheck};
-use crate::contract::{self, worker};
+use crate::contract::{queue, worker};
 use crate::error::ConsumerError;
-use crate::maintenance::{self, ReaderStatus, Reporter};
-use crate::reader::buffer::{BufferReceiver, queue};
+use crate::maintenance::{self, Maintenance};
+use crate::reader::buffer::{BufferReceiver, buffer};
+use crate::reader::status::ReaderStatus;
 use crate::reader::{Fetcher, Reader};
-use crate::state::{End, Shared};
+use crate::state::{End, State};
 use crate::{fallback, limits};
 
 /// Checks the inbox, and then reads and applies until `stop`. Dropping the future aborts its tasks.
 pub(crate) async fn run<I: Inbox>(
-    shared: Arc<Shared<I>>,
+    state: Arc<State<I>>,
     source: Arc<dyn Source>,
     buffer_records: usize,
     stop: CancellationToken,
 ) -> Result<(), ConsumerError> {
-    let has_contract = match access::check(&shared, &stop).await {
+    let has_contract = match access::check(&state, &stop).await {
         Ok(has_contract) => has_contract,
         Err(end) => return end.into_result(),
     };
     let status = watch::Sender::new(ReaderStatus::default());
-    let reporter = Reporter::new(shared.clone(), status.clone());
+    let maintenance = Maintenance::new(state.clone(), status.clone());
     let (mut workers, mut background) = (JoinSet::new(), JoinSet::new());
     let (failed, mut failures) = mpsc::channel(1);
     if has_contract {
         let started = async {
-            access::check_queue(&shared, &stop).await?;
-            reporter.start(&stop).await
+            access::check_queue(&state, &stop).await?;
+            maintenance.start(&stop).await
         };
         if let Err(end) = started.await {
             return end.into_result();
         }
-        background.spawn(reporter.send_heartbeats());
-        workers.spawn(contract::queue::run(shared.clone(), stop.clone()));
-        for _ in 0..shared.options.workers {
-            workers.spawn(worker::work_on_lanes(shared.clone(), stop.clone()));
+        background.spawn(maintenance.send_heartbeats());
+        workers.spawn(queue::run(state.clone(), stop.clone()));
+        for _ in 0..state.settings.workers {
+            workers.spawn(worker::work_on_lanes(state.clone(), stop.clone()));
         }
     } else {
-        background.spawn(reporter.send_reports());
+        background.spawn(maintenance.send_reports());
     }
-    if let Some(age) = shared.options.inbox_retention {
-        background.spawn(maintenance::prune(shared.clone(), age));
+    if let Some(age) = state.settings.inbox_retention {
+        background.spawn(maintenance::prune(state.clone(), age));
     }
-    if has_contract && shared.has_broker {
+    if has_contract && state.has_broker {
         source.set_terms(SubscriptionTerms {
-            max_pending: shared.options.max_pending,
+            max_pending: state.settings.max_pending,
             ready: Arc::new(Recheck {
-                shared: Arc::downgrade(&shared),
+                state: Arc::downgrade(&state),
                 stop: stop.clone(),
                 failed,
             }),
         });
     }
-    let mut reader = shared.has_broker.then(|| {
-        let work = |queue| match has_contract {
-            true => drop(workers.spawn(worker::work(shared.clone(), queue, stop.clone()))),
-            false => drop(workers.spawn(fallback::work(shared.clone(), queue, stop.clone()))),
+    let mut reader = state.has_broker.then(|| {
+        let work = |buffer| match has_contract {
+            true => drop(workers.spawn(worker::work(state.clone(), buffer, stop.clone()))),
+            false => drop(workers.spawn(fallback::work(state.clone(), buffer, stop.clone()))),
         };
-        new_reader(&shared, source, buffer_records, status.clone(), work)
+        new_reader(&state, source, buffer_records, status.clone(), work)
     });
     let reading = async {
         match &mut reader {
             Some(reader) => reader.run(&stop).await,
             None => {
-                let reporting = maintenance::report_without_broker(shared.clone(), status.clone());
+                let reporting = maintenance::report_without_broker(state.clone(), status.clone());
                 stop.run_until_cancelled(reporting).await;
             }
         }
@@ -81,23 +82,20 @@ pub(crate) async fn run<I: Inbox>(
         biased;
         // The reader can be dropped anywhere.
         () = reading => Ok(()),
-        Some(ended) = workers.join_next() => result_of(&shared, ended),
+        Some(ended) = workers.join_next() => result_of(&state, ended),
         Some(error) = failures.recv() => Err(error),
     };
     stop.cancel();
-    let result = first.and(stop_workers(&shared, workers).await);
+    let result = first.and(stop_workers(&state, workers).await);
     let sign_off = async {
         background.shutdown().await;
         if has_contract {
             let lost = status.borrow().lost;
-            tokio::join!(
-                contract::queue::release(&shared),
-                maintenance::stop(&shared, lost)
-            );
+            tokio::join!(queue::release(&state), maintenance::stop(&state, lost));
         }
     };
     match &mut reader {
-        Some(reader) => tokio::join!(commit_last(shared.consumer(), reader), sign_off).0,
+        Some(reader) => tokio::join!(commit_last(state.consumer(), reader), sign_off).0,
         None => sign_off.await,
     }
     result
@@ -105,49 +103,49 @@ pub(crate) async fn run<I: Inbox>(
 
 /// Returns the reader of `source`, and passes each worker's queue to `work`.
 fn new_reader<I: Inbox>(
-    shared: &Shared<I>,
+    state: &State<I>,
     source: Arc<dyn Source>,
     buffer_records: usize,
     status: watch::Sender<ReaderStatus>,
     mut work: impl FnMut(BufferReceiver),
 ) -> Reader {
     if let Some(window) = source.window() {
-        shared.acks.set_window(window);
+        state.acks.set_window(window);
     }
     let (room, mut buffers) = (Arc::new(Notify::new()), Vec::new());
-    for _ in 0..shared.options.workers {
-        let (sender, receiver) = queue(buffer_records, room.clone());
+    for _ in 0..state.settings.workers {
+        let (sender, receiver) = buffer(buffer_records, room.clone());
         buffers.push(sender);
         work(receiver);
     }
     let fetcher = Fetcher {
-        consumer: shared.consumer().to_owned(),
+        consumer: state.consumer().to_owned(),
         source,
-        patterns: shared.patterns.clone(),
-        id_header: shared.options.id_header.clone(),
+        patterns: state.patterns.clone(),
+        id_header: state.settings.id_header.clone(),
         buffers,
-        metrics: shared.metrics.clone(),
-        notices: shared.notices.clone(),
+        metrics: state.metrics.clone(),
+        notices: state.notices.clone(),
         status,
     };
-    let (acks, health) = (shared.acks.clone(), shared.health.clone());
-    Reader::new(fetcher, room, acks, health, shared.options.report_interval)
+    let (acks, health) = (state.acks.clone(), state.health.clone());
+    Reader::new(fetcher, room, acks, health, state.settings.report_interval)
 }
 
 /// Waits for the workers, and returns the first error among them.
 async fn stop_workers<I: Inbox>(
-    shared: &Shared<I>,
+    state: &State<I>,
     mut workers: JoinSet<End>,
 ) -> Result<(), ConsumerError> {
     let mut result = Ok(());
     let all = async {
         while let Some(ended) = workers.join_next().await {
-            result = std::mem::replace(&mut result, Ok(())).and(result_of(shared, ended));
+            result = std::mem::replace(&mut result, Ok(())).and(result_of(state, ended));
         }
     };
-    if timeout(shared.options.shutdown_timeout, all).await.is_err() {
+    if timeout(state.settings.shutdown_timeout, all).await.is_err() {
         tracing::warn!(
-            consumer = shared.consumer(),
+            consumer = state.consumer(),
             workers = workers.len(),
             "shutdown timed out; rolling back unfinished transactions"
         );
@@ -168,9 +166,9 @@ async fn commit_last(consumer: &str, reader: &mut Reader) {
 }
 
 fn result_of<I: Inbox>(
-    shared: &Shared<I>,
+    state: &State<I>,
     ended: Result<End, JoinError>,
 ) -> Result<(), ConsumerError> {
-    let end = ended.map_err(|error| ConsumerError::panicked(shared.consumer(), &error))?;
+    let end = ended.map_err(|error| ConsumerError::panicked(state.consumer(), &error))?;
     end.into_result()
 }

@@ -9,19 +9,19 @@ use tokio_util::sync::CancellationToken;
 
 use crate::error::ConsumerError;
 use crate::state::outages::{INBOX, Outages};
-use crate::state::{End, Shared};
+use crate::state::{End, State};
 use crate::transaction::with_timeout;
 
 /// Waits for the database. Returns whether the login can call the contract's functions.
 pub(crate) async fn check<I: Inbox>(
-    shared: &Arc<Shared<I>>,
+    state: &Arc<State<I>>,
     stop: &CancellationToken,
 ) -> Result<bool, End> {
-    let Some(contract) = shared.applier.inbox.contract() else {
+    let Some(contract) = state.applier.inbox.contract() else {
         return Ok(false);
     };
-    let consumer = shared.consumer();
-    let mut outages = Outages::new(shared.clone(), stop.clone());
+    let consumer = state.consumer();
+    let mut outages = Outages::new(state.clone(), stop.clone());
     let access = loop {
         let checked = stop.run_until_cancelled(with_timeout("check", contract.check(consumer)));
         match checked.await.ok_or(End::Stop)? {
@@ -37,7 +37,7 @@ pub(crate) async fn check<I: Inbox>(
             }
             Ok(true)
         }
-        InboxAccess::Tables(reason) if !shared.options.block_key && shared.has_broker => {
+        InboxAccess::Tables(reason) if !state.settings.block_key && state.has_broker => {
             tracing::warn!(consumer, "attempts are counted in memory: {reason}");
             Ok(false)
         }
@@ -54,13 +54,13 @@ pub(crate) async fn check<I: Inbox>(
 
 /// Finds out whether the login can call `inbox_fetch`. Waits for the database.
 pub(crate) async fn check_queue<I: Inbox>(
-    shared: &Arc<Shared<I>>,
+    state: &Arc<State<I>>,
     stop: &CancellationToken,
 ) -> Result<(), End> {
-    let (consumer, process) = (shared.consumer(), &shared.process);
-    let mut outages = Outages::new(shared.clone(), stop.clone());
+    let (consumer, process) = (state.consumer(), &state.process);
+    let mut outages = Outages::new(state.clone(), stop.clone());
     let has_queue = loop {
-        let fetched = shared.contract().fetch_queue(consumer, process.run, "", 0);
+        let fetched = state.contract().fetch_queue(consumer, process.run, "", 0);
         let fetched = stop.run_until_cancelled(with_timeout("fetch", fetched));
         match fetched.await.ok_or(End::Stop)? {
             Ok(rows) => break rows.is_some(),
@@ -69,7 +69,7 @@ pub(crate) async fn check_queue<I: Inbox>(
     };
     outages.end_all();
     process.has_queue.store(has_queue, Ordering::Relaxed);
-    match (has_queue, shared.has_broker) {
+    match (has_queue, state.has_broker) {
         (true, true) => {}
         (true, false) => {
             tracing::info!(consumer, "no broker: reading only the queue in the inbox");
@@ -93,7 +93,7 @@ pub(crate) async fn check_queue<I: Inbox>(
 
 /// Repeats [`check`] for a source. The source may outlive the consumer.
 pub(crate) struct Recheck<I: Inbox> {
-    pub(crate) shared: Weak<Shared<I>>,
+    pub(crate) state: Weak<State<I>>,
     pub(crate) stop: CancellationToken,
     pub(crate) failed: tokio::sync::mpsc::Sender<ConsumerError>,
 }
@@ -101,16 +101,16 @@ pub(crate) struct Recheck<I: Inbox> {
 #[async_trait]
 impl<I: Inbox> ConsumerReady for Recheck<I> {
     async fn wait(&self) {
-        let checked = match self.shared.upgrade() {
-            Some(shared) => check(&shared, &self.stop).await,
+        let checked = match self.state.upgrade() {
+            Some(state) => check(&state, &self.stop).await,
             None => Err(End::Stop),
         };
         match checked {
             Ok(true) => return,
             Ok(false) => {
-                if let Some(shared) = self.shared.upgrade() {
+                if let Some(state) = self.state.upgrade() {
                     let _ = self.failed.try_send(ConsumerError::Access {
-                        consumer: shared.consumer().to_owned(),
+                        consumer: state.consumer().to_owned(),
                         reason: "the login can no longer call the inbox's functions. Hint: grant \
                                  it outbox_writer"
                             .to_owned(),

@@ -8,16 +8,12 @@ use outbox_core::{
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout};
 
+use super::verdict::Verdict;
+use crate::handler::Postponement;
 use crate::jobs::job::{Failure, Job};
 use crate::limits;
-use crate::monitoring::unavailable::Postponement;
-use crate::state::Shared;
+use crate::state::State;
 use crate::transaction::{Call, HandlerFailed, describe, timeout_error, with_timeout};
-
-pub(super) const APPLY: u8 = b'a';
-pub(super) const DEFER: u8 = b's';
-pub(super) const FINAL: u8 = b'f';
-pub(super) const WAITS: u8 = b'w';
 
 const ENDED: &str = "the handler ended its transaction, so part of its effect may be stored. \
     Hint: leave commit and rollback to the consumer";
@@ -35,7 +31,7 @@ pub(super) struct Begun<Tx> {
 
 pub(super) enum Attempt<Tx> {
     /// It committed, with one verdict for each job. The next transaction may have begun.
-    Committed(Vec<u8>, Option<Begun<Tx>>),
+    Committed(Vec<Verdict>, Option<Begun<Tx>>),
     /// No handler ran.
     NotStarted(String),
     Failed(Failed),
@@ -62,21 +58,20 @@ pub(super) struct Failed {
 
 /// Runs one attempt. With `more`, the next transaction may begin with its commit.
 pub(super) async fn attempt<I: Inbox>(
-    shared: &Shared<I>,
+    state: &State<I>,
     jobs: &mut [Job],
     slot: Slot<I::Tx>,
     more: bool,
 ) -> Attempt<I::Tx> {
-    let (begun, ticket) = match claim(shared, jobs, slot).await {
+    let (begun, ticket, verdicts) = match claim(state, jobs, slot).await {
         Ok(claimed) => claimed,
         Err(error) => return Attempt::NotStarted(error),
     };
     let Begun { tx, slot, since } = begun;
-    let verdicts = ticket.verdicts.as_bytes();
     let calls = jobs
         .iter()
         .enumerate()
-        .filter(|(at, _)| verdicts[*at] == APPLY);
+        .filter(|(at, _)| verdicts[*at] == Verdict::Apply);
     let calls: Vec<Call> = calls
         .map(|(at, job)| Call {
             at,
@@ -85,21 +80,21 @@ pub(super) async fn attempt<I: Inbox>(
             attempt: job.attempt(),
         })
         .collect();
-    let mut failed = match shared.applier.handle(tx, &calls).await {
+    let mut failed = match state.applier.handle(tx, &calls).await {
         Ok(tx) => {
             let chain = more && since.elapsed() < limits::CONNECTION_KEPT_MAX;
             let verified = (!calls.is_empty()).then_some(&ticket);
-            let commit = shared.contract().commit_claimed(tx, verified, chain);
+            let commit = state.contract().commit_claimed(tx, verified, chain);
             match timeout(limits::INBOX_TIMEOUT, commit).await {
                 Ok(Ok(next)) => {
                     let next = next.map(|tx| Begun { tx, slot, since });
-                    return Attempt::Committed(ticket.verdicts.into_bytes(), next);
+                    return Attempt::Committed(verdicts, next);
                 }
                 Ok(Err(error)) => commit_failed(error, &ticket),
                 Err(_) => Failed::new(timeout_error("commit"), None),
             }
         }
-        Err(error) => handler_failed(shared.contract(), error, &ticket).await,
+        Err(error) => handler_failed(state.contract(), error, &ticket).await,
     };
     failed.claimed = calls.iter().map(|call| call.at).collect();
     match failed.claimed[..] {
@@ -117,31 +112,31 @@ pub(super) enum Slot<Tx> {
 }
 
 async fn claim<I: Inbox>(
-    shared: &Shared<I>,
+    state: &State<I>,
     jobs: &mut [Job],
     slot: Slot<I::Tx>,
-) -> Result<(Begun<I::Tx>, InboxTicket), String> {
-    let (contract, consumer) = (shared.contract(), shared.consumer());
+) -> Result<(Begun<I::Tx>, InboxTicket, Vec<Verdict>), String> {
+    let (contract, consumer) = (state.contract(), state.consumer());
     let alone = jobs[0].runs_alone();
-    let started = alone || shared.process.careful.load(Ordering::Relaxed);
+    let started = alone || state.process.careful.load(Ordering::Relaxed);
     let (kept, slot) = match slot {
         Slot::Free(slot) => (None, slot),
         Slot::Begun(Begun { tx, slot, since }) => (Some((tx, since)), slot),
     };
     // The calls below need a connection, and this one may be the pool's last.
-    let kept = kept.filter(|_| !started && !jobs.iter().any(|job| job.needs_id));
+    let kept = kept.filter(|_| !started && !jobs.iter().any(|job| job.positional));
     for job in jobs.iter_mut() {
-        identify(shared, job).await?;
+        identify(state, job).await?;
     }
     let references: String = jobs.iter().map(|job| job.reference.as_str()).collect();
     if started {
-        let start = contract.start(consumer, &references, shared.process.run, alone);
+        let start = contract.start(consumer, &references, state.process.run, alone);
         with_timeout("start", start).await?;
     }
     let (mut tx, since) = match kept {
         Some(kept) => kept,
         None => {
-            let tx = with_timeout("begin", shared.applier.inbox.begin()).await?;
+            let tx = with_timeout("begin", state.applier.inbox.begin()).await?;
             (tx, Instant::now())
         }
     };
@@ -150,24 +145,24 @@ async fn claim<I: Inbox>(
         references: &references,
         attempts: jobs[0].attempts(),
         started,
-        timeout: shared.applier.attempt_timeout,
+        timeout: state.applier.attempt_timeout,
     };
     let ticket = with_timeout("claim", contract.claim(&mut tx, claim)).await?;
-    let is_known = |verdict| b"adfsw".contains(&verdict);
-    if ticket.verdicts.len() != jobs.len() || !ticket.verdicts.bytes().all(is_known) {
+    let verdicts = Verdict::parse(&ticket.verdicts);
+    let Some(verdicts) = verdicts.filter(|verdicts| verdicts.len() == jobs.len()) else {
         let (verdicts, count) = (&ticket.verdicts, jobs.len());
         return Err(format!(
             "claim: the inbox returned {verdicts:?} for {count} messages"
         ));
-    }
-    Ok((Begun { tx, slot, since }, ticket))
+    };
+    Ok((Begun { tx, slot, since }, ticket, verdicts))
 }
 
 /// Replaces an id that is derived from a position, once.
-pub(super) async fn identify<I: Inbox>(shared: &Shared<I>, job: &mut Job) -> Result<(), String> {
-    if job.needs_id {
-        let (consumer, created) = (shared.consumer(), job.record.timestamp.timestamp_millis());
-        let id = shared.contract().identify(consumer, job.id, created);
+pub(super) async fn identify<I: Inbox>(state: &State<I>, job: &mut Job) -> Result<(), String> {
+    if job.positional {
+        let (consumer, created) = (state.consumer(), job.record.timestamp.timestamp_millis());
+        let id = state.contract().identify(consumer, job.id, created);
         job.identify(consumer, with_timeout("identify", id).await?);
     }
     Ok(())

@@ -1,66 +1,12 @@
-//! The runtime for an inbox whose database counts attempts: `docs/internals/consumers.md`.
+//! The runtime for an inbox whose database counts attempts. `README.md` has its rules.
 //!
 //! - `access`: the check before a subscription.
-//! - `job`, `reference`, `envelope`: a message, and what the database keeps of it.
-//! - `attempt`: one transaction.
-//! - `runner`: batches, and what follows a failure.
-//! - `due`, `lanes`: the messages of the queue in the database, polled and in memory.
+//! - `queue`: fetches from the queue in the database.
+//! - `worker`: forms batches, and acts on the result of each attempt.
+//! - `attempt`, `verdict`: one transaction, and what its claim returns.
 
 pub(crate) mod access;
 mod attempt;
 pub(crate) mod queue;
+mod verdict;
 pub(crate) mod worker;
-
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
-use uuid::Uuid;
-
-use crate::jobs::scheduler::Lanes;
-use crate::monitoring::unavailable::Unavailable;
-use queue::Wakeups;
-
-/// What the tasks of one process share.
-pub(crate) struct Process {
-    run: Uuid,
-    /// A process of this consumer crashed lately, so each attempt is recorded before it begins.
-    pub(crate) careful: AtomicBool,
-    /// The schema has `inbox_fetch` and `inbox_requeue`. It is set before any task starts.
-    has_queue: AtomicBool,
-    pub(crate) lanes: Lanes,
-    /// Notified after each poll of the queue that has succeeded.
-    pub(crate) polled: Notify,
-    pub(crate) unavailable: Unavailable,
-    workers: u32,
-    /// One for each transaction that runs a handler.
-    slots: Arc<Semaphore>,
-    wakeups: Wakeups,
-}
-
-impl Process {
-    pub(crate) fn new(consumer: &str, workers: usize) -> Self {
-        Self {
-            run: uuid::Builder::from_random_bytes(rand::random()).into_uuid(),
-            careful: AtomicBool::new(false),
-            has_queue: AtomicBool::new(false),
-            lanes: Lanes::default(),
-            polled: Notify::new(),
-            unavailable: Unavailable::new(consumer),
-            workers: u32::try_from(workers).unwrap_or(u32::MAX),
-            slots: Arc::new(Semaphore::new(workers)),
-            wakeups: Wakeups::default(),
-        }
-    }
-
-    fn has_queue(&self) -> bool {
-        self.has_queue.load(Ordering::Relaxed)
-    }
-
-    /// Waits for one slot, or for all of them. Waiters are served in order.
-    async fn slot(&self, alone: bool) -> OwnedSemaphorePermit {
-        let count = if alone { self.workers } else { 1 };
-        let slots = self.slots.clone().acquire_many_owned(count);
-        slots.await.expect("the semaphore is never closed")
-    }
-}

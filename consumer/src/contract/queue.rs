@@ -1,13 +1,12 @@
-//! Polls the inbox's queue, and passes the messages whose turn has come to the [`Lanes`].
+//! Polls the inbox's queue, and passes the messages whose turn has come to the [`Scheduler`].
 //!
-//! [`Lanes`]: crate::jobs::scheduler::Lanes
+//! [`Scheduler`]: crate::jobs::scheduler::Lanes
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use outbox_core::{DeferredMessage, Inbox};
-use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -16,7 +15,7 @@ use crate::jobs::reference::lane_of;
 use crate::jobs::scheduler::Load;
 use crate::limits;
 use crate::state::outages::{INBOX, Outages};
-use crate::state::{End, Shared};
+use crate::state::{End, State};
 use crate::transaction::with_timeout;
 
 /// The longest time between two polls, which renew leases of 5 s.
@@ -38,41 +37,16 @@ const HELD_MAX: usize = 4_096;
 /// No messages are fetched above this.
 const HELD_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Later backoffs end with a regular poll.
-const WAKEUPS_MAX: usize = 1_024;
-
-/// When the backoffs end that this process chose.
-#[derive(Default)]
-pub(super) struct Wakeups {
-    times: Mutex<BTreeSet<Instant>>,
-    added: Notify,
-}
-
-impl Wakeups {
-    pub(super) fn add(&self, delay: Duration) {
-        let mut times = self.times();
-        times.extend(Instant::now().checked_add(delay));
-        if times.len() > WAKEUPS_MAX {
-            times.pop_last();
-        }
-        self.added.notify_one();
-    }
-
-    fn times(&self) -> MutexGuard<'_, BTreeSet<Instant>> {
-        self.times.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 /// Polls until `stop`.
-pub(crate) async fn run<I: Inbox>(shared: Arc<Shared<I>>, stop: CancellationToken) -> End {
-    let (workers, batch) = (shared.options.workers, shared.options.batch);
-    let mut poller = Poller {
-        capacity: match shared.applier.forms_batches() {
+pub(crate) async fn run<I: Inbox>(state: Arc<State<I>>, stop: CancellationToken) -> End {
+    let (workers, batch) = (state.settings.workers, state.settings.batch);
+    let mut queue = Queue {
+        capacity: match state.applier.forms_batches() {
             true => (2 * workers * batch).clamp(HELD_MIN, HELD_MAX),
             false => HELD_MIN,
         },
-        outages: Outages::new(shared.clone(), stop.clone()),
-        shared,
+        outages: Outages::new(state.clone(), stop.clone()),
+        state,
         returned_at: Instant::now(),
         unhandled: BTreeSet::new(),
     };
@@ -83,11 +57,11 @@ pub(crate) async fn run<I: Inbox>(shared: Arc<Shared<I>>, stop: CancellationToke
     while !stop.is_cancelled() {
         let polled = Instant::now();
         let due = tokio::select! {
-            due = poller.poll(polled) => due,
+            due = queue.poll(polled) => due,
             () = stopped() => Err(End::Stop),
         };
         match due {
-            Ok(due) => drop(stop.run_until_cancelled(poller.wait(polled, due)).await),
+            Ok(due) => drop(stop.run_until_cancelled(queue.wait(polled, due)).await),
             Err(end) => return end,
         }
     }
@@ -95,11 +69,11 @@ pub(crate) async fn run<I: Inbox>(shared: Arc<Shared<I>>, stop: CancellationToke
 }
 
 /// Hands the lanes of a process that has stopped to the others.
-pub(crate) async fn release<I: Inbox>(shared: &Shared<I>) {
-    if shared.process.has_queue() {
-        let (contract, run) = (shared.contract(), shared.process.run);
+pub(crate) async fn release<I: Inbox>(state: &State<I>) {
+    if state.process.has_queue() {
+        let (contract, run) = (state.contract(), state.process.run);
         // The leases expire by themselves too.
-        let released = contract.fetch_queue(shared.consumer(), run, "", 0);
+        let released = contract.fetch_queue(state.consumer(), run, "", 0);
         let _ = timeout(limits::STOP_COMMIT_MAX, released).await;
     }
 }
@@ -118,8 +92,8 @@ fn room(load: Load, capacity: usize, workers: usize) -> usize {
     }
 }
 
-struct Poller<I: Inbox> {
-    shared: Arc<Shared<I>>,
+struct Queue<I: Inbox> {
+    state: Arc<State<I>>,
     outages: Outages<I>,
     capacity: usize,
     /// When a poll last returned messages.
@@ -128,24 +102,24 @@ struct Poller<I: Inbox> {
     unhandled: BTreeSet<String>,
 }
 
-impl<I: Inbox> Poller<I> {
+impl<I: Inbox> Queue<I> {
     fn room(&self, load: Load) -> usize {
-        room(load, self.capacity, self.shared.options.workers)
+        room(load, self.capacity, self.state.settings.workers)
     }
 
     /// Polls once. Returns when to poll again, given that there is room then.
     async fn poll(&mut self, now: Instant) -> Result<Instant, End> {
-        let shared = self.shared.clone();
-        let process = &shared.process;
+        let state = self.state.clone();
+        let process = &state.process;
         process.wakeups.times().retain(|time| *time > now);
-        process.unavailable.expire(&shared.notices);
-        let room = self.room(process.lanes.load());
+        process.unavailable.expire(&state.notices);
+        let room = self.room(process.scheduler.load());
         let rows = match self.fetch(room).await {
             Ok(rows) => rows,
             // The call also fails if handlers hold every connection of the pool.
-            Err(error) if shared.probe().await.is_ok() => {
+            Err(error) if state.probe().await.is_ok() => {
                 self.outages.end(INBOX);
-                let consumer = shared.consumer();
+                let consumer = state.consumer();
                 tracing::warn!(consumer, error, "failed to fetch from the inbox's queue");
                 self.outages.pause(POLL_INTERVAL).await?;
                 return Ok(now);
@@ -162,7 +136,7 @@ impl<I: Inbox> Poller<I> {
         // `inbox_due` also returns the messages that are held.
         let wait = if room == 0 || process.has_queue() && count * 4 >= room {
             Duration::ZERO
-        } else if shared.has_broker {
+        } else if state.has_broker {
             POLL_INTERVAL
         } else {
             ((now - self.returned_at) / 8).clamp(POLL_INTERVAL_MIN, IDLE_INTERVAL)
@@ -171,9 +145,9 @@ impl<I: Inbox> Poller<I> {
     }
 
     async fn fetch(&self, room: usize) -> Result<Vec<DeferredMessage>, String> {
-        let (contract, consumer) = (self.shared.contract(), self.shared.consumer());
-        let process = &self.shared.process;
-        let held = process.lanes.held();
+        let (contract, consumer) = (self.state.contract(), self.state.consumer());
+        let process = &self.state.process;
+        let held = process.scheduler.held();
         match (process.has_queue(), room) {
             (true, _) => {
                 let rows = contract.fetch_queue(consumer, process.run, &held, room as u32);
@@ -190,11 +164,11 @@ impl<I: Inbox> Poller<I> {
 
     /// Waits for the poll after the one that began at `polled`.
     async fn wait(&self, polled: Instant, due: Instant) {
-        let (process, soon) = (&self.shared.process, polled + POLL_INTERVAL_MIN);
+        let (process, soon) = (&self.state.process, polled + POLL_INTERVAL_MIN);
         loop {
-            let (load, mut next) = (process.lanes.load(), polled + POLL_INTERVAL);
+            let (load, mut next) = (process.scheduler.load(), polled + POLL_INTERVAL);
             if self.room(load) > 0 {
-                let wakeup = match load.has_finished && load.lanes < self.shared.options.workers {
+                let wakeup = match load.has_finished && load.lanes < self.state.settings.workers {
                     true => Some(soon),
                     false => process.wakeups.times().first().copied(),
                 };
@@ -204,7 +178,7 @@ impl<I: Inbox> Poller<I> {
                 return;
             }
             tokio::select! {
-                () = process.lanes.turned.notified() => {}
+                () = process.scheduler.turned.notified() => {}
                 () = process.wakeups.added.notified() => {}
                 () = sleep_until(next) => return,
             }
@@ -218,25 +192,25 @@ impl<I: Inbox> Poller<I> {
             let own = std::iter::from_fn(|| rows.next_if(|row| lane_of(&row.reference) == lane));
             let own: Vec<_> = own.collect();
             let jobs: VecDeque<Job> = own.into_iter().map_while(|row| self.job(row)).collect();
-            self.shared.process.lanes.add(jobs);
+            self.state.process.scheduler.add(jobs);
         }
     }
 
     /// Without `inbox_requeue`, a message that has no handler here is left as it is.
     fn job(&mut self, row: DeferredMessage) -> Option<Job> {
-        let job = Job::deferred(row, &self.shared.patterns);
+        let job = Job::deferred(row, &self.state.patterns);
         if !matches!(job.origin, Origin::Unhandled { .. }) {
             return Some(job);
         }
         let topic = &*job.record.partition.topic;
-        if self.shared.has_broker && self.unhandled.insert(topic.to_owned()) {
+        if self.state.has_broker && self.unhandled.insert(topic.to_owned()) {
             tracing::error!(
-                consumer = self.shared.consumer(),
+                consumer = self.state.consumer(),
                 topic,
                 "no handler for the topic of a deferred message, so its key waits. Hint: add one"
             );
         }
-        self.shared.process.has_queue().then_some(job)
+        self.state.process.has_queue().then_some(job)
     }
 }
 

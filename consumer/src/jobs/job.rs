@@ -21,18 +21,18 @@ pub(crate) struct Job {
     pub(crate) handler: usize,
     pub(crate) origin: Origin,
     /// Its id comes from its position, and `inbox_identify` has not seen it.
-    pub(crate) needs_id: bool,
+    pub(crate) positional: bool,
     /// Failures that the database has not counted. Only `DeadPolicy::Stop` retries in memory.
     pub(crate) failures: u32,
     pub(crate) failing_since: Option<DateTime<Utc>>,
     /// A failed attempt whose handler may have committed. The job would then look like a duplicate.
-    pub(crate) doubt: Option<Arc<Failure>>,
+    pub(crate) suspected_commit: Option<Arc<Failure>>,
     /// The envelope of its row, if it has one.
     envelope: Option<Vec<u8>>,
     /// It waits in memory until then.
     pub(crate) not_before: Option<Instant>,
     /// How often its handler has reported an outage while it was in memory.
-    pub(crate) outages: u32,
+    pub(crate) pauses: u32,
 }
 
 pub(crate) enum Origin {
@@ -76,17 +76,17 @@ impl Job {
     pub(crate) fn delivered(consumer: &str, item: Item) -> Self {
         Self {
             reference: reference(consumer, item.id, &item.record),
-            needs_id: item.record.id.is_none(),
+            positional: item.record.id.is_none(),
             record: item.record,
             id: item.id,
             handler: item.handler,
             origin: Origin::Broker(item.progress),
             failures: 0,
             failing_since: None,
-            doubt: None,
+            suspected_commit: None,
             envelope: None,
             not_before: None,
-            outages: 0,
+            pauses: 0,
         }
     }
 
@@ -123,13 +123,13 @@ impl Job {
             reference: row.reference,
             handler,
             origin,
-            needs_id: false,
+            positional: false,
             failures: 0,
             failing_since: envelope.failing_since,
-            doubt: None,
+            suspected_commit: None,
             envelope: Some(row.envelope),
             not_before: None,
-            outages: 0,
+            pauses: 0,
         }
     }
 
@@ -142,7 +142,7 @@ impl Job {
                 attempts: 0,
                 alone: false,
             },
-            doubt: self.doubt.clone(),
+            suspected_commit: self.suspected_commit.clone(),
             envelope: None,
             not_before: Some(not_before),
             ..*self
@@ -168,7 +168,7 @@ impl Job {
 
     /// Takes the result of `inbox_identify`.
     pub(crate) fn identify(&mut self, consumer: &str, id: Uuid) {
-        self.needs_id = false;
+        self.positional = false;
         if id != self.id {
             self.id = id;
             Arc::make_mut(&mut self.record).id = Some(id);

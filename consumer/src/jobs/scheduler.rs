@@ -10,8 +10,8 @@ use super::job::Job;
 
 /// A lane is held from its fetch until its last job has ended, and is with one worker at a time.
 #[derive(Default)]
-pub(crate) struct Lanes {
-    state: Mutex<State>,
+pub(crate) struct Scheduler {
+    state: Mutex<Lanes>,
     /// Wakes a worker.
     ready: Notify,
     /// Wakes the poller after a turn.
@@ -19,7 +19,7 @@ pub(crate) struct Lanes {
 }
 
 #[derive(Default)]
-struct State {
+struct Lanes {
     /// The jobs that no worker has.
     held: HashMap<String, VecDeque<Job>>,
     /// The lanes that no worker has, in the order of their turns.
@@ -33,7 +33,7 @@ pub(crate) struct Load {
     pub(crate) lanes: usize,
     pub(crate) jobs: usize,
     pub(crate) bytes: usize,
-    /// A job was applied or dead-lettered, and a lane ended, since [`Lanes::held`].
+    /// A job was applied or dead-lettered, and a lane ended, since [`Scheduler::held`].
     pub(crate) has_finished: bool,
 }
 
@@ -49,15 +49,15 @@ impl Load {
     }
 }
 
-/// The lanes that a worker has. It must pass them to [`Lanes::end_turn`].
+/// The lanes that a worker has. It must pass them to [`Scheduler::end_turn`].
 #[derive(Default)]
 pub(crate) struct Turn {
     lanes: Vec<String>,
     load: Load,
 }
 
-impl Lanes {
-    fn state(&self) -> MutexGuard<'_, State> {
+impl Scheduler {
+    fn state(&self) -> MutexGuard<'_, Lanes> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -101,7 +101,7 @@ impl Lanes {
     ) -> Option<(Turn, VecDeque<Job>)> {
         let (mut turn, mut taken) = (Turn::default(), VecDeque::<Job>::new());
         let (mut state, now) = (self.state(), Instant::now());
-        let State { held, ready, .. } = &mut *state;
+        let Lanes { held, ready, .. } = &mut *state;
         let mut passed = Vec::new();
         while taken.len() < most
             && taken.front().is_none_or(|first| joins(first, first))
@@ -135,7 +135,7 @@ impl Lanes {
         Some((turn, taken))
     }
 
-    /// Waits until [`Lanes::take`] may succeed.
+    /// Waits until [`Scheduler::take`] may succeed.
     pub(crate) async fn wait(&self) {
         let next = {
             let state = self.state();
@@ -152,7 +152,7 @@ impl Lanes {
     }
 
     /// Drops the jobs of a lane that its worker has not taken. They stay in the database.
-    pub(crate) fn drop_rest(&self, lane: &str) {
+    pub(crate) fn drop_followers(&self, lane: &str) {
         let mut state = self.state();
         let jobs = state.held.get_mut(lane).map(std::mem::take);
         for job in jobs.unwrap_or_default() {
@@ -222,55 +222,55 @@ mod tests {
 
     #[test]
     fn lanes_take_turns_and_none_is_with_two_workers_or_in_memory_twice() {
-        let lanes = Lanes::default();
-        lanes.add(lane('a', &[1, 2, 3]));
-        lanes.add(lane('b', &[4]));
-        let (first, jobs) = lanes.take(1, |_, _| true).expect("ready");
+        let scheduler = Scheduler::default();
+        scheduler.add(lane('a', &[1, 2, 3]));
+        scheduler.add(lane('b', &[4]));
+        let (first, jobs) = scheduler.take(1, |_, _| true).expect("ready");
         assert_eq!(offsets(&jobs), [1]);
-        lanes.add(lane('a', &[1, 2, 3]));
-        let (second, jobs) = lanes.take(9, |_, _| true).expect("ready");
+        scheduler.add(lane('a', &[1, 2, 3]));
+        let (second, jobs) = scheduler.take(9, |_, _| true).expect("ready");
         assert_eq!(offsets(&jobs), [4]);
-        assert!(lanes.take(9, |_, _| true).is_none());
-        assert_eq!((lanes.held().len(), lanes.load().jobs), (64, 4));
-        lanes.end_turn(second, true);
-        assert!(lanes.load().has_finished);
-        assert_eq!(lanes.held(), "a".repeat(32));
-        lanes.drop_rest(&"a".repeat(32));
-        lanes.end_turn(first, false);
-        assert_eq!(lanes.load(), Load::default());
+        assert!(scheduler.take(9, |_, _| true).is_none());
+        assert_eq!((scheduler.held().len(), scheduler.load().jobs), (64, 4));
+        scheduler.end_turn(second, true);
+        assert!(scheduler.load().has_finished);
+        assert_eq!(scheduler.held(), "a".repeat(32));
+        scheduler.drop_followers(&"a".repeat(32));
+        scheduler.end_turn(first, false);
+        assert_eq!(scheduler.load(), Load::default());
     }
 
     #[test]
     fn batch_spans_lanes_and_passes_over_a_job_that_must_run_alone() {
-        let lanes = Lanes::default();
+        let scheduler = Scheduler::default();
         for (name, jobs) in [('a', [1, 2]), ('b', [13, 3]), ('c', [4, 5])] {
-            lanes.add(lane(name, &jobs));
+            scheduler.add(lane(name, &jobs));
         }
         let joins = |a: &Job, b: &Job| a.record.offset != 13 && b.record.offset != 13;
         for expected in [&[1, 2, 4][..], &[13], &[5, 3]] {
-            let (turn, jobs) = lanes.take(3, joins).expect("ready");
+            let (turn, jobs) = scheduler.take(3, joins).expect("ready");
             assert_eq!(offsets(&jobs), expected);
-            lanes.end_turn(turn, true);
+            scheduler.end_turn(turn, true);
         }
-        assert!(lanes.is_empty());
+        assert!(scheduler.is_empty());
     }
 
     #[tokio::test(start_paused = true)]
     async fn job_that_waits_in_memory_holds_its_lane_and_no_worker() {
-        let lanes = Lanes::default();
-        lanes.add(lane('a', &[1, 2]));
-        let (turn, mut jobs) = lanes.take(1, |_, _| true).expect("ready");
+        let scheduler = Scheduler::default();
+        scheduler.add(lane('a', &[1, 2]));
+        let (turn, mut jobs) = scheduler.take(1, |_, _| true).expect("ready");
         let due = Instant::now() + Duration::from_secs(5);
         jobs[0].not_before = Some(due);
-        lanes.put_back(jobs);
-        lanes.end_turn(turn, false);
-        lanes.add(lane('b', &[3]));
-        let (_turn, jobs) = lanes.take(9, |_, _| true).expect("ready");
+        scheduler.put_back(jobs);
+        scheduler.end_turn(turn, false);
+        scheduler.add(lane('b', &[3]));
+        let (_turn, jobs) = scheduler.take(9, |_, _| true).expect("ready");
         assert_eq!(offsets(&jobs), [3]);
         let jobs = loop {
-            match lanes.take(9, |_, _| true) {
+            match scheduler.take(9, |_, _| true) {
                 Some((_, jobs)) => break jobs,
-                None => lanes.wait().await,
+                None => scheduler.wait().await,
             }
         };
         assert_eq!((offsets(&jobs), Instant::now()), (vec![1, 2], due));

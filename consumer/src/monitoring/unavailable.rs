@@ -1,15 +1,15 @@
-//! Handler errors that use no attempt, and how an operator learns of them.
+//! Warnings and alerts about an outage that a handler reports.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use outbox_core::Class;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::handler::HandlerError;
 use crate::monitoring::notices::{Notice, Notices};
-use crate::state::outages::DEPENDENCY;
+
+/// The subject of [`HandlerError::outage`](crate::HandlerError::outage).
+pub(crate) const DEPENDENCY: &str = "a dependency of the handler";
 
 /// The least time between two warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
@@ -17,35 +17,14 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 /// An outage has ended after this long without an error. The database's backoff is at most 30 s.
 const QUIET: Duration = Duration::from_secs(60);
 
-/// What a handler asked for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Postponement {
-    Unavailable,
-    RetryAfter(Duration),
-}
-
-impl Postponement {
-    pub(crate) fn of(error: &HandlerError) -> Option<Self> {
-        let postponement = error.delay().map_or(Self::Unavailable, Self::RetryAfter);
-        (error.class() == Class::Outage).then_some(postponement)
-    }
-
-    pub(crate) fn delay(self) -> Option<Duration> {
-        match self {
-            Self::Unavailable => None,
-            Self::RetryAfter(delay) => Some(delay),
-        }
-    }
-}
-
 /// The outage of what handlers call, while its messages wait without a worker.
 pub(crate) struct Unavailable {
     consumer: String,
-    state: Mutex<State>,
+    state: Mutex<Outage>,
 }
 
 #[derive(Default)]
-struct State {
+struct Outage {
     warned_at: Option<Instant>,
     errors: u32,
     /// The message of the last error. Other keys prove nothing: they may call something else.
@@ -60,7 +39,7 @@ impl Unavailable {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, Outage> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -1,7 +1,5 @@
 //! The bounded buffer between the reader and each worker.
 
-use std::collections::hash_map::DefaultHasher;
-use std::hash::{Hash, Hasher};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -44,24 +42,11 @@ impl SharedProgress {
     }
 }
 
-/// Which of `workers` applies `record`: records of one key share a worker, whatever their topic;
-/// records without a key are spread evenly. The same record always gets the same worker.
-pub(crate) fn worker_of(record: &Record, workers: usize) -> usize {
-    match &record.key {
-        Some(key) => {
-            let mut hasher = DefaultHasher::new();
-            key.hash(&mut hasher);
-            (hasher.finish() % workers as u64) as usize
-        }
-        None => record.offset.unsigned_abs() as usize % workers,
-    }
-}
-
 /// Creates a buffer for `records` records. `room` is notified when the reader may be able to
 /// continue.
-pub(crate) fn queue(records: usize, room: Arc<Notify>) -> (BufferSender, BufferReceiver) {
+pub(crate) fn buffer(records: usize, room: Arc<Notify>) -> (BufferSender, BufferReceiver) {
     let (sender, receiver) = mpsc::channel(records);
-    let state = Arc::new(State {
+    let usage = Arc::new(Usage {
         bytes: AtomicUsize::new(0),
         stalled: AtomicBool::new(false),
         batch_time: AtomicI64::new(UNUSED),
@@ -69,9 +54,9 @@ pub(crate) fn queue(records: usize, room: Arc<Notify>) -> (BufferSender, BufferR
     });
     let sender = BufferSender {
         sender,
-        state: state.clone(),
+        usage: usage.clone(),
     };
-    (sender, BufferReceiver { receiver, state })
+    (sender, BufferReceiver { receiver, usage })
 }
 
 /// The worker is idle. This is outside the range of valid timestamps.
@@ -79,7 +64,7 @@ const IDLE: i64 = i64::MAX;
 /// The worker has never had a record. This is outside that range too.
 const UNUSED: i64 = i64::MIN;
 
-struct State {
+struct Usage {
     bytes: AtomicUsize,
     stalled: AtomicBool,
     /// The enqueue time of the first record of the worker's batch, in milliseconds since 1970.
@@ -90,13 +75,13 @@ struct State {
 /// The reader's end.
 pub(crate) struct BufferSender {
     sender: mpsc::Sender<Item>,
-    state: Arc<State>,
+    usage: Arc<Usage>,
 }
 
 impl BufferSender {
     /// Whether one more record fits. Only the reader adds, so the result holds until it does.
     pub(crate) fn fits(&self, record: &Record) -> bool {
-        let bytes = self.state.bytes.load(Ordering::Relaxed);
+        let bytes = self.usage.bytes.load(Ordering::Relaxed);
         let fits = bytes == 0 || bytes + bytes_of(record) <= limits::QUEUE_BYTES_MAX;
         fits && self.sender.capacity() > 0
     }
@@ -104,7 +89,7 @@ impl BufferSender {
     /// Adds an item that fits.
     pub(crate) fn push(&self, item: Item) {
         let bytes = bytes_of(&item.record);
-        self.state.bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.usage.bytes.fetch_add(bytes, Ordering::Relaxed);
         // It fails only when the worker has ended, and then the whole run ends: the item is read
         // again by the next one.
         let _ = self.sender.try_send(item);
@@ -114,31 +99,31 @@ impl BufferSender {
     /// behind.
     pub(crate) fn is_half_empty(&self) -> bool {
         self.sender.capacity() >= self.sender.max_capacity().div_ceil(2)
-            && self.state.bytes.load(Ordering::Relaxed) <= limits::QUEUE_BYTES_MAX / 2
+            && self.usage.bytes.load(Ordering::Relaxed) <= limits::QUEUE_BYTES_MAX / 2
     }
 
     /// Returns the enqueue time of the oldest record in its worker's batch, or `None` without a
     /// batch.
     pub(crate) fn waits_since(&self) -> Option<DateTime<Utc>> {
-        DateTime::from_timestamp_millis(self.state.batch_time.load(Ordering::Relaxed))
+        DateTime::from_timestamp_millis(self.usage.batch_time.load(Ordering::Relaxed))
     }
 
     /// Whether its worker has had records, and has finished them all.
     pub(crate) fn is_idle(&self) -> bool {
-        let idle = self.state.batch_time.load(Ordering::Relaxed) == IDLE;
+        let idle = self.usage.batch_time.load(Ordering::Relaxed) == IDLE;
         idle && self.sender.capacity() == self.sender.max_capacity()
     }
 
     /// Whether its worker waits for a retry, so that the reader should continue without it.
     pub(crate) fn is_stalled(&self) -> bool {
-        self.state.stalled.load(Ordering::Relaxed)
+        self.usage.stalled.load(Ordering::Relaxed)
     }
 }
 
 /// The worker's end.
 pub(crate) struct BufferReceiver {
     receiver: mpsc::Receiver<Item>,
-    state: Arc<State>,
+    usage: Arc<Usage>,
 }
 
 impl BufferReceiver {
@@ -146,17 +131,17 @@ impl BufferReceiver {
     /// call marks the previous items as finished. Cancel-safe.
     pub(crate) async fn next(&mut self, max: usize) -> Vec<Item> {
         let mut items = Vec::new();
-        if self.state.batch_time.load(Ordering::Relaxed) != UNUSED {
-            self.state.batch_time.store(IDLE, Ordering::Relaxed);
+        if self.usage.batch_time.load(Ordering::Relaxed) != UNUSED {
+            self.usage.batch_time.store(IDLE, Ordering::Relaxed);
         }
         self.receiver.recv_many(&mut items, max).await;
         if let Some(first) = items.first() {
             let enqueued = first.record.timestamp.timestamp_millis();
-            self.state.batch_time.store(enqueued, Ordering::Relaxed);
+            self.usage.batch_time.store(enqueued, Ordering::Relaxed);
         }
         let bytes = items.iter().map(|item| bytes_of(&item.record)).sum();
-        self.state.bytes.fetch_sub(bytes, Ordering::Relaxed);
-        self.state.room.notify_one();
+        self.usage.bytes.fetch_sub(bytes, Ordering::Relaxed);
+        self.usage.room.notify_one();
         items
     }
 
@@ -167,14 +152,14 @@ impl BufferReceiver {
 
     /// Marks this worker as waiting for a retry, until the guard is dropped.
     pub(crate) fn stall(&self) -> Stall {
-        self.state.stalled.store(true, Ordering::Relaxed);
-        self.state.room.notify_one();
-        Stall(self.state.clone())
+        self.usage.stalled.store(true, Ordering::Relaxed);
+        self.usage.room.notify_one();
+        Stall(self.usage.clone())
     }
 }
 
 /// While it lives the worker counts as stalled.
-pub(crate) struct Stall(Arc<State>);
+pub(crate) struct Stall(Arc<Usage>);
 
 impl Drop for Stall {
     fn drop(&mut self) {

@@ -153,20 +153,20 @@ mod tests {
 
     #[test]
     fn each_record_accounts_for_the_hole_before_it_and_the_rest_for_the_one_behind() {
-        let mut reading = read(5, stretch(&[7, 8], 12)).expect("in order");
-        assert_eq!(reading.gap(), Covered { from: 5, to: 7 });
-        let (covered, _) = reading.pop().expect("the first");
+        let mut fetch = read(5, stretch(&[7, 8], 12)).expect("in order");
+        assert_eq!(fetch.gap(), Covered { from: 5, to: 7 });
+        let (covered, _) = fetch.pop().expect("the first");
         assert_eq!((covered, covered.record()), (Covered { from: 5, to: 8 }, 7));
-        reading.pop().expect("the second");
-        assert_eq!(reading.gap(), Covered { from: 9, to: 12 });
-        assert!(reading.is_empty() && reading.pop().is_none());
+        fetch.pop().expect("the second");
+        assert_eq!(fetch.gap(), Covered { from: 9, to: 12 });
+        assert!(fetch.is_empty() && fetch.pop().is_none());
     }
 
     #[test]
     fn an_empty_answer_moves_nothing() {
-        let reading = read(5, stretch(&[], 5)).expect("it may");
+        let fetch = read(5, stretch(&[], 5)).expect("it may");
         let mut offset = 5;
-        reading.gap().advance(&mut offset);
+        fetch.gap().advance(&mut offset);
         assert_eq!(offset, 5);
     }
 

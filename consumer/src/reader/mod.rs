@@ -10,6 +10,7 @@ pub(crate) mod buffer;
 mod failures;
 mod fetch;
 mod progress;
+pub(crate) mod status;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,18 +22,19 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
+use crate::backoff::outage_pause;
 use crate::identity::{choose_id, record_id};
 use crate::limits;
-use crate::maintenance::ReaderStatus;
 use crate::metrics::Metrics;
 use crate::monitoring::health::Health;
 use crate::monitoring::notices::{Notice, Notices};
+use crate::partitioner::worker_of;
 use crate::reader::acks::Acks;
-use crate::reader::buffer::{BufferSender, Item, SharedProgress, worker_of};
+use crate::reader::buffer::{BufferSender, Item, SharedProgress};
 use crate::reader::failures::Failures;
 use crate::reader::fetch::Fetch;
 use crate::reader::progress::Progress;
-use crate::state::outages::outage_pause;
+use crate::reader::status::ReaderStatus;
 
 /// After this long, a source without records is taken to have none.
 const EMPTY_AFTER: Duration = Duration::from_secs(1);
@@ -409,12 +411,12 @@ impl Fetcher {
 
     async fn try_read(&self, partition: &mut Partition) -> Result<bool, SourceError> {
         let mut moved = false;
-        for (worker, queue) in self.buffers.iter().enumerate() {
+        for (worker, buffer) in self.buffers.iter().enumerate() {
             let behind = partition.progress.lock().behind(worker);
-            if let (Some(from), true) = (behind, queue.is_half_empty()) {
+            if let (Some(from), true) = (behind, buffer.is_half_empty()) {
                 match self.fetch(&partition.of, from).await? {
-                    Fetched::Records(reading) => {
-                        moved |= self.catch_up(partition, worker, reading);
+                    Fetched::Records(fetch) => {
+                        moved |= self.catch_up(partition, worker, fetch);
                     }
                     Fetched::Recreated { first } => return Ok(partition.restart(first)),
                 }
@@ -428,7 +430,7 @@ impl Fetcher {
         // With every worker behind, reading on would only mean reading it all again.
         if partition.held.is_empty() && !all_behind {
             partition.held = match self.fetch(&partition.of, position).await? {
-                Fetched::Records(reading) => reading,
+                Fetched::Records(fetch) => fetch,
                 Fetched::Recreated { first } => return Ok(partition.restart(first)),
             };
             partition.has_fetched |= !partition.held.is_empty();
@@ -443,11 +445,11 @@ impl Fetcher {
         let before = progress.position();
         while let Some(record) = partition.held.front() {
             let worker = worker_of(record, self.buffers.len());
-            let queue = &self.buffers[worker];
+            let buffer = &self.buffers[worker];
             let behind = progress.behind(worker).is_some();
-            let start = !behind && queue.fits(record);
+            let start = !behind && buffer.fits(record);
             let holds_up =
-                || !queue.is_stalled() && !self.buffers.iter().any(BufferSender::is_idle);
+                || !buffer.is_stalled() && !self.buffers.iter().any(BufferSender::is_idle);
             let wait = !start && !behind && holds_up();
             if wait || progress.count_behind() == self.buffers.len() {
                 break;
@@ -457,7 +459,7 @@ impl Fetcher {
             };
             if start {
                 progress.start(covered);
-                queue.push(self.item(partition, record));
+                buffer.push(self.item(partition, record));
             } else {
                 progress.leave_out(worker, covered);
             }
@@ -466,28 +468,28 @@ impl Fetcher {
         progress.position() > before
     }
 
-    /// Hands out to one worker what was left out for it, as far as `reading` goes and there is
+    /// Hands out to one worker what was left out for it, as far as `fetch` goes and there is
     /// room. Returns whether it made progress.
-    fn catch_up(&self, partition: &Partition, worker: usize, mut reading: Fetch) -> bool {
-        let queue = &self.buffers[worker];
+    fn catch_up(&self, partition: &Partition, worker: usize, mut fetch: Fetch) -> bool {
+        let buffer = &self.buffers[worker];
         let mut progress = partition.progress.lock();
         let before = progress.behind(worker);
-        while let Some(record) = reading.front() {
+        while let Some(record) = fetch.front() {
             let own = worker_of(record, self.buffers.len()) == worker;
-            if record.offset >= progress.position() || (own && !queue.fits(record)) {
+            if record.offset >= progress.position() || (own && !buffer.fits(record)) {
                 break;
             }
-            let Some((covered, record)) = reading.pop() else {
+            let Some((covered, record)) = fetch.pop() else {
                 break;
             };
             if own {
                 progress.start_late(worker, covered);
-                queue.push(self.item(partition, record));
+                buffer.push(self.item(partition, record));
             } else {
                 progress.pass_late(worker, covered);
             }
         }
-        progress.pass_late(worker, reading.gap());
+        progress.pass_late(worker, fetch.gap());
         progress.behind(worker) != before
     }
 

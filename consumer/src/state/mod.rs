@@ -10,25 +10,24 @@ use chrono::{DateTime, Utc};
 use outbox_core::{Inbox, InboxContract, Pacer, Rate, Record, TopicPattern};
 use tokio::time::{Instant, timeout};
 
-use crate::contract::Process;
+use crate::backoff::jitter_rng;
 use crate::error::ConsumerError;
-use crate::handler::{DeadRecord, guarded};
+use crate::handler::{DeadRecord, Postponement, guarded};
 use crate::identity::record_id;
+use crate::jobs::Process;
 use crate::limits;
 use crate::metrics::Metrics;
 use crate::monitoring::health::Health;
 use crate::monitoring::notices::{Notice, Notices};
-use crate::monitoring::unavailable::Postponement;
 use crate::reader::acks::Acks;
-use crate::settings::Options;
-use crate::state::outages::jitter_rng;
+use crate::settings::Settings;
 use crate::transaction::{Applier, describe};
 
-pub(crate) struct Shared<I: Inbox> {
+pub(crate) struct State<I: Inbox> {
     pub(crate) applier: Applier<I>,
     /// One for each handler, in their order.
     pub(crate) patterns: Vec<TopicPattern>,
-    pub(crate) options: Options,
+    pub(crate) settings: Settings,
     /// Otherwise it reads only the queue in its inbox.
     pub(crate) has_broker: bool,
     pub(crate) acks: Arc<Acks>,
@@ -58,7 +57,7 @@ impl End {
     }
 }
 
-impl<I: Inbox> Shared<I> {
+impl<I: Inbox> State<I> {
     pub(crate) fn consumer(&self) -> &str {
         &self.applier.consumer
     }
@@ -81,7 +80,7 @@ impl<I: Inbox> Shared<I> {
     /// The wait after `attempts` failures, or `None` if the policy is exhausted. `max_age` counts
     /// from the first failure, so that old records in a backlog get all their attempts.
     pub(crate) fn backoff(&self, attempts: u32, since: DateTime<Utc>) -> Option<Duration> {
-        let (policy, now) = (&self.options.retry, Utc::now());
+        let (policy, now) = (&self.settings.retry, Utc::now());
         let next = policy.next_attempt(attempts, since, now, &mut jitter_rng())?;
         Some((next - now).to_std().unwrap_or_default())
     }
@@ -112,7 +111,7 @@ impl<I: Inbox> Shared<I> {
     }
 
     /// Reports a dead letter that is committed, and calls the callback.
-    pub(crate) async fn dead_lettered(&self, dead: &DeadRecord) {
+    pub(crate) async fn report_dead_letter(&self, dead: &DeadRecord) {
         self.metrics.dead.increment(1);
         let (consumer, id) = (self.consumer(), dead.id);
         let text = format!(
@@ -123,7 +122,7 @@ impl<I: Inbox> Shared<I> {
         );
         tracing::error!("{}", one_line(&text));
         self.notices.send(Notice::Dead(text));
-        let Some(callback) = &self.options.on_dead_letter else {
+        let Some(callback) = &self.settings.on_dead_letter else {
             return;
         };
         let called = guarded(|| callback(dead.clone()));

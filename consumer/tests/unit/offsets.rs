@@ -25,9 +25,8 @@ fn gated(world: &World, gate: &Arc<Semaphore>) -> Consumer<Inbox> {
 
 /// Two keys that different workers serve, of four.
 fn two_keys() -> (String, String) {
-    let worker = |key: &String| {
-        crate::reader::buffer::worker_of(&record("orders", key, ""), limits::WORKERS)
-    };
+    let worker =
+        |key: &String| crate::partitioner::worker_of(&record("orders", key, ""), limits::WORKERS);
     let first = "k0".to_owned();
     let others = (1..).map(|n| format!("k{n}"));
     let second = others

@@ -205,7 +205,7 @@ fn faulty(world: &World, seed: u64) -> Consumer<Inbox> {
         }
     });
     // Buffers shorter than a batch: workers fall behind, and catch up, all the time.
-    storing.retry(retry).workers(4).batch(32).queue(8)
+    storing.retry(retry).workers(4).batch(32).buffer(8)
 }
 
 /// As `until`, for tests on a running clock.

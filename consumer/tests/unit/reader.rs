@@ -9,7 +9,8 @@ use tokio::sync::{Notify, watch};
 use super::{Fetcher, Partition};
 use crate::metrics::Metrics;
 use crate::monitoring::notices::Notices;
-use crate::reader::buffer::{BufferReceiver, Item, Stall, queue, worker_of};
+use crate::partitioner::worker_of;
+use crate::reader::buffer::{BufferReceiver, Item, Stall, buffer};
 use crate::testing::{MemorySource, record};
 
 const WORKERS: usize = 3;
@@ -56,7 +57,7 @@ impl Fixture {
     fn new(buffer_records: usize) -> Self {
         let room = Arc::new(Notify::new());
         let (senders, buffers) = (0..WORKERS)
-            .map(|_| queue(buffer_records, room.clone()))
+            .map(|_| buffer(buffer_records, room.clone()))
             .unzip();
         let source = MemorySource::new();
         let fetcher = Fetcher {

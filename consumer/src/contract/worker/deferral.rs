@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use outbox_core::{Deferral, DeferralOutcome, Inbox};
 
-use super::Runner;
-use crate::consumer::DeadPolicy;
+use super::Worker;
+use crate::backoff::outage_pause;
 use crate::contract::attempt::identify;
-use crate::handler::DeadRecord;
+use crate::handler::{DeadRecord, Postponement};
 use crate::jobs::job::{Failure, Job};
-use crate::monitoring::unavailable::Postponement;
+use crate::settings::DeadPolicy;
 use crate::state::End;
-use crate::state::outages::{INBOX, outage_pause};
+use crate::state::outages::INBOX;
 use crate::transaction::with_timeout;
 
 /// The longest pause while `inbox_defer` has too many messages that are retrying.
@@ -33,7 +33,7 @@ pub(super) enum Reason<'a> {
     Delayed(&'a Failure, Duration),
 }
 
-impl<I: Inbox> Runner<I> {
+impl<I: Inbox> Worker<I> {
     /// Beside a broker, the message was meant for a handler that another process may have.
     /// Otherwise it is like an event type without a handler.
     pub(super) async fn unhandled(&mut self, jobs: &mut VecDeque<Job>) -> Result<(), End> {
@@ -42,7 +42,7 @@ impl<I: Inbox> Runner<I> {
              destination",
             jobs[0].record.partition.topic
         ));
-        let reason = match self.shared.has_broker {
+        let reason = match self.state.has_broker {
             true => Reason::Delayed(&failure, UNHANDLED_WAIT),
             false => Reason::Failed(&failure),
         };
@@ -72,8 +72,8 @@ impl<I: Inbox> Runner<I> {
     ) -> Result<(), End> {
         // Its connection may be the pool's last.
         self.begun = None;
-        let (shared, job) = (self.shared.clone(), &mut jobs[at]);
-        while let Err(error) = identify(&shared, job).await {
+        let (state, job) = (self.state.clone(), &mut jobs[at]);
+        while let Err(error) = identify(&state, job).await {
             self.outages.wait(INBOX, error).await?;
         }
         let (failure, retry, uses_attempt) = match reason {
@@ -85,7 +85,7 @@ impl<I: Inbox> Runner<I> {
             Reason::Delayed(failure, delay) => (Some(failure), Some(delay), false),
         };
         let deferral = Deferral {
-            consumer: shared.consumer(),
+            consumer: state.consumer(),
             reference: &job.reference,
             record: &job.record,
             envelope: &job.envelope(),
@@ -93,13 +93,13 @@ impl<I: Inbox> Runner<I> {
             error: failure.map(|failure| failure.error.as_str()),
             retry,
             ticket: failure.and_then(|failure| failure.ticket.as_deref()),
-            max_attempts: shared.options.retry.max_attempts.unwrap_or(u32::MAX),
-            max_pending: u32::try_from(shared.options.max_pending).unwrap_or(u32::MAX),
-            block_key: shared.options.block_key,
+            max_attempts: state.settings.retry.max_attempts.unwrap_or(u32::MAX),
+            max_pending: u32::try_from(state.settings.max_pending).unwrap_or(u32::MAX),
+            block_key: state.settings.block_key,
         };
         let outcome = self.store(deferral, uses_attempt).await?;
         let (id, record, attempt) = (job.id, job.record.clone(), job.attempt());
-        if self.queue.is_none() && outcome == DeferralOutcome::Waiting {
+        if self.buffer.is_none() && outcome == DeferralOutcome::Waiting {
             self.waiting.insert(job.lane().to_owned());
         }
         self.finish(jobs, at);
@@ -112,18 +112,18 @@ impl<I: Inbox> Runner<I> {
                     attempts,
                     error,
                 };
-                shared.dead_lettered(&dead).await;
-                if shared.options.on_dead == DeadPolicy::Stop {
-                    return Err(shared.stop_at(&dead.record, attempts, &dead.error));
+                state.report_dead_letter(&dead).await;
+                if state.settings.on_dead == DeadPolicy::Stop {
+                    return Err(state.stop_at(&dead.record, attempts, &dead.error));
                 }
             }
             (DeferralOutcome::Waiting, Some((failure, delay))) => {
                 if uses_attempt {
-                    shared.retrying(&record, attempt, delay, &failure.error);
+                    state.retrying(&record, attempt, delay, &failure.error);
                 }
-                shared.process.wakeups.add(delay);
+                state.process.wakeups.add(delay);
             }
-            (DeferralOutcome::Done, _) => shared.metrics.duplicates.increment(1),
+            (DeferralOutcome::Done, _) => state.metrics.duplicates.increment(1),
             _ => {}
         }
         Ok(())
@@ -134,11 +134,11 @@ impl<I: Inbox> Runner<I> {
         deferral: Deferral<'_>,
         uses_attempt: bool,
     ) -> Result<DeferralOutcome, End> {
-        let (shared, mut rejections) = (self.shared.clone(), 0_u32);
+        let (state, mut rejections) = (self.state.clone(), 0_u32);
         loop {
-            let storing = match shared.process.has_queue() {
-                true => shared.contract().requeue(deferral, uses_attempt),
-                false => shared.contract().defer(deferral),
+            let storing = match state.process.has_queue() {
+                true => state.contract().requeue(deferral, uses_attempt),
+                false => state.contract().defer(deferral),
             };
             let outcome = match with_timeout("defer", storing).await {
                 Ok(outcome) => outcome,

@@ -12,13 +12,16 @@ use outbox_core::Inbox;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::attempt::{APPLY, Attempt, Begun, DEFER, FINAL, Failed, Slot, WAITS, attempt};
-use crate::consumer::DeadPolicy;
+use super::attempt::{Attempt, Begun, Failed, Slot, attempt};
+use super::verdict::Verdict;
+use crate::backoff::outage_pause;
+use crate::handler::Postponement;
 use crate::jobs::job::{Failure, Job, Origin};
-use crate::monitoring::unavailable::Postponement;
+use crate::monitoring::unavailable::DEPENDENCY;
 use crate::reader::buffer::BufferReceiver;
-use crate::state::outages::{DEPENDENCY, INBOX, Outages, outage_pause};
-use crate::state::{End, Shared};
+use crate::settings::DeadPolicy;
+use crate::state::outages::{INBOX, Outages};
+use crate::state::{End, State};
 use deferral::Reason;
 
 /// The longest wait in memory. A later instant could overflow.
@@ -26,19 +29,19 @@ const WAIT_MAX: Duration = Duration::from_secs(365 * 86_400);
 
 /// Applies what comes from the broker through `buffer` until `stop`.
 pub(crate) async fn work<I: Inbox>(
-    shared: Arc<Shared<I>>,
-    queue: BufferReceiver,
+    state: Arc<State<I>>,
+    buffer: BufferReceiver,
     stop: CancellationToken,
 ) -> End {
-    let mut runner = Runner::new(shared.clone(), stop.clone());
-    runner.queue = Some(queue);
-    while let Some(queue) = &mut runner.queue {
-        let items = stop.run_until_cancelled(queue.next(shared.options.batch));
+    let mut worker = Worker::new(state.clone(), stop.clone());
+    worker.buffer = Some(buffer);
+    while let Some(buffer) = &mut worker.buffer {
+        let items = stop.run_until_cancelled(buffer.next(state.settings.batch));
         let Some(items) = items.await.filter(|items| !items.is_empty()) else {
             break;
         };
-        let job = |item| Job::delivered(shared.consumer(), item);
-        if let Err(end) = runner.run(items.into_iter().map(job).collect()).await {
+        let job = |item| Job::delivered(state.consumer(), item);
+        if let Err(end) = worker.run(items.into_iter().map(job).collect()).await {
             return end;
         }
     }
@@ -47,43 +50,40 @@ pub(crate) async fn work<I: Inbox>(
 
 /// Applies the messages of the inbox's queue until `stop`. There are as many of these workers as
 /// of the broker's, so neither kind starves the other of slots.
-pub(crate) async fn work_on_lanes<I: Inbox>(
-    shared: Arc<Shared<I>>,
-    stop: CancellationToken,
-) -> End {
-    let mut runner = Runner::new(shared.clone(), stop.clone());
-    let lanes = &shared.process.lanes;
+pub(crate) async fn work_on_lanes<I: Inbox>(state: Arc<State<I>>, stop: CancellationToken) -> End {
+    let mut worker = Worker::new(state.clone(), stop.clone());
+    let scheduler = &state.process.scheduler;
     while !stop.is_cancelled() {
-        let Some((turn, jobs)) = lanes.take(runner.size, |a, b| joins(&shared, a, b)) else {
-            runner.begun = None;
-            stop.run_until_cancelled(lanes.wait()).await;
+        let Some((turn, jobs)) = scheduler.take(worker.size, |a, b| joins(&state, a, b)) else {
+            worker.begun = None;
+            stop.run_until_cancelled(scheduler.wait()).await;
             continue;
         };
-        if let Err(end) = runner.run(jobs).await {
+        if let Err(end) = worker.run(jobs).await {
             return end;
         }
-        lanes.end_turn(turn, std::mem::take(&mut runner.has_progressed));
+        scheduler.end_turn(turn, std::mem::take(&mut worker.has_progressed));
     }
     End::Stop
 }
 
 /// Returns whether `job` may be in the transaction of `first`.
-fn joins<I: Inbox>(shared: &Shared<I>, first: &Job, job: &Job) -> bool {
+fn joins<I: Inbox>(state: &State<I>, first: &Job, job: &Job) -> bool {
     let fits = |job: &Job| match job.origin {
         Origin::Broker(_) => !job.nears_delivery_limit(),
         Origin::Deferred { attempts, alone } => {
-            attempts == 0 && !alone && job.failures == 0 && shared.process.has_queue()
+            attempts == 0 && !alone && job.failures == 0 && state.process.has_queue()
         }
         Origin::Unreadable { .. } | Origin::Unhandled { .. } => false,
     };
-    shared.applier.may_share(first.handler, job.handler) && fits(first) && fits(job)
+    state.applier.may_share(first.handler, job.handler) && fits(first) && fits(job)
 }
 
-struct Runner<I: Inbox> {
-    shared: Arc<Shared<I>>,
+struct Worker<I: Inbox> {
+    state: Arc<State<I>>,
     stop: CancellationToken,
     /// Where its jobs come from, unless they come from the lanes.
-    queue: Option<BufferReceiver>,
+    buffer: Option<BufferReceiver>,
     /// Jobs in the next transaction: one after a failure, and twice as many after a success.
     size: usize,
     begun: Option<Begun<I::Tx>>,
@@ -94,18 +94,18 @@ struct Runner<I: Inbox> {
     has_progressed: bool,
 }
 
-impl<I: Inbox> Runner<I> {
-    fn new(shared: Arc<Shared<I>>, stop: CancellationToken) -> Self {
+impl<I: Inbox> Worker<I> {
+    fn new(state: Arc<State<I>>, stop: CancellationToken) -> Self {
         Self {
             // A handler of single records that always fails, or commits, never gets a batch.
-            size: match shared.applier.shares && !shared.applier.takes_batches() {
+            size: match state.applier.shares && !state.applier.takes_batches() {
                 true => 1,
-                false => shared.options.batch,
+                false => state.settings.batch,
             },
-            outages: Outages::new(shared.clone(), stop.clone()),
-            shared,
+            outages: Outages::new(state.clone(), stop.clone()),
+            state,
             stop,
-            queue: None,
+            buffer: None,
             begun: None,
             waiting: HashSet::new(),
             has_progressed: false,
@@ -130,7 +130,7 @@ impl<I: Inbox> Runner<I> {
             if !self.waiting.is_empty() {
                 jobs.retain(|job| !self.waiting.contains(job.lane()));
                 for lane in self.waiting.drain() {
-                    self.shared.process.lanes.drop_rest(&lane);
+                    self.state.process.scheduler.drop_followers(&lane);
                 }
             }
         }
@@ -139,31 +139,31 @@ impl<I: Inbox> Runner<I> {
 
     /// Makes one attempt at the first jobs, and removes those that then have an outcome.
     async fn step(&mut self, jobs: &mut VecDeque<Job>) -> Result<(), End> {
-        let shared = self.shared.clone();
+        let state = self.state.clone();
         let others = jobs.iter().take(self.size).skip(1);
         let mut size = 1 + others
-            .take_while(|job| joins(&shared, &jobs[0], job))
+            .take_while(|job| joins(&state, &jobs[0], job))
             .count();
-        if let Some(pacer) = &shared.pacer {
+        if let Some(pacer) = &state.pacer {
             let wait;
             (size, wait) = pacer.turn(size);
             self.outages.pause(wait).await?;
         }
         let is_followed = size < jobs.len()
-            || match &self.queue {
-                Some(queue) => queue.has_more(),
-                None => shared.process.lanes.has_ready(),
+            || match &self.buffer {
+                Some(buffer) => buffer.has_more(),
+                None => state.process.scheduler.has_ready(),
             };
         let alone = jobs[0].runs_alone();
-        let more = is_followed && !alone && shared.pacer.is_none();
+        let more = is_followed && !alone && state.pacer.is_none();
         let slot = match self.begun.take().filter(|_| !alone) {
             Some(begun) => Slot::Begun(begun),
             None => {
-                let slot = shared.process.slot(alone);
+                let slot = state.process.slot(alone);
                 Slot::Free(self.stop.run_until_cancelled(slot).await.ok_or(End::Stop)?)
             }
         };
-        match attempt(&shared, &mut jobs.make_contiguous()[..size], slot, more).await {
+        match attempt(&state, &mut jobs.make_contiguous()[..size], slot, more).await {
             Attempt::Committed(verdicts, next) => {
                 self.begun = next;
                 self.outages.end_all();
@@ -174,40 +174,47 @@ impl<I: Inbox> Runner<I> {
         }
     }
 
-    async fn committed(&mut self, jobs: &mut VecDeque<Job>, verdicts: &[u8]) -> Result<(), End> {
-        let shared = self.shared.clone();
-        let applied = jobs.iter().zip(verdicts).filter(|(_, v)| **v == APPLY);
+    async fn committed(
+        &mut self,
+        jobs: &mut VecDeque<Job>,
+        verdicts: &[Verdict],
+    ) -> Result<(), End> {
+        let state = self.state.clone();
+        let applied = jobs
+            .iter()
+            .zip(verdicts)
+            .filter(|(_, v)| **v == Verdict::Apply);
         let applied = applied.map(|(job, _)| job);
         let oldest = applied.clone().map(|job| job.record.timestamp).min();
-        shared.metrics.committed(verdicts.len(), oldest);
+        state.metrics.committed(verdicts.len(), oldest);
         let count = applied.clone().count();
-        shared.metrics.applied.increment(count as u64);
+        state.metrics.applied.increment(count as u64);
         let ids = applied.map(|job| job.id);
-        shared.process.unavailable.applied(ids, &shared.notices);
+        state.process.unavailable.applied(ids, &state.notices);
         self.has_progressed |= count > 0;
-        if !verdicts.contains(&DEFER) {
-            self.size = (self.size * 2).min(shared.options.batch);
+        if !verdicts.contains(&Verdict::Defer) {
+            self.size = (self.size * 2).min(state.settings.batch);
         }
         for &verdict in verdicts {
-            match (verdict, jobs[0].doubt.take()) {
-                (APPLY, _) => self.finish(jobs, 0),
-                (DEFER, _) => self.defer(jobs, 0, Reason::Turn).await?,
-                (FINAL, _) => {
-                    let (consumer, id) = (shared.consumer(), jobs[0].id);
+            match (verdict, jobs[0].suspected_commit.take()) {
+                (Verdict::Apply, _) => self.finish(jobs, 0),
+                (Verdict::Defer, _) => self.defer(jobs, 0, Reason::Turn).await?,
+                (Verdict::DeadLettered, _) => {
+                    let (consumer, id) = (state.consumer(), jobs[0].id);
                     tracing::info!(consumer, "skipping message {id}: it was dead-lettered");
                     self.skip(jobs);
                 }
                 // It may also just wait for its turn, so it must use no attempt.
-                (_, Some(doubt)) if self.queue.is_none() && shared.process.has_queue() => {
-                    let reason = Reason::Delayed(&doubt, Duration::ZERO);
+                (_, Some(failure)) if self.buffer.is_none() && state.process.has_queue() => {
+                    let reason = Reason::Delayed(&failure, Duration::ZERO);
                     self.defer(jobs, 0, reason).await?;
                 }
-                (_, Some(doubt)) => self.defer(jobs, 0, Reason::Failed(&doubt)).await?,
-                (WAITS, None) if self.queue.is_none() => {
+                (_, Some(failure)) => self.defer(jobs, 0, Reason::Failed(&failure)).await?,
+                (Verdict::Waiting, None) if self.buffer.is_none() => {
                     let job = jobs.pop_front();
                     self.waiting.extend(job.map(|job| job.lane().to_owned()));
                 }
-                (_, None) => self.skip(jobs),
+                (Verdict::Duplicate | Verdict::Waiting, None) => self.skip(jobs),
             }
         }
         Ok(())
@@ -219,9 +226,9 @@ impl<I: Inbox> Runner<I> {
         size: usize,
         failed: Failed,
     ) -> Result<(), End> {
-        let (shared, failure) = (self.shared.clone(), Arc::new(failed.failure));
+        let (state, failure) = (self.state.clone(), Arc::new(failed.failure));
         for &at in &failed.claimed {
-            jobs[at].doubt = failure.ticket.is_some().then(|| failure.clone());
+            jobs[at].suspected_commit = failure.ticket.is_some().then(|| failure.clone());
         }
         if failed.has_ended {
             self.size = 1;
@@ -229,9 +236,9 @@ impl<I: Inbox> Runner<I> {
                 .defer_all(jobs, &failed.claimed, Reason::Failed(&failure))
                 .await;
         }
-        if let Err(error) = shared.probe().await {
+        if let Err(error) = state.probe().await {
             for &at in &failed.claimed {
-                let (consumer, id) = (shared.consumer(), jobs[at].id);
+                let (consumer, id) = (state.consumer(), jobs[at].id);
                 tracing::warn!(
                     consumer,
                     error = failure.error,
@@ -248,14 +255,14 @@ impl<I: Inbox> Runner<I> {
             let call = &failed.claimed[..call];
             // Without `inbox_requeue`, checking a suspected commit uses an attempt. The next claim
             // would do that whenever `inbox_due` has the row locked.
-            if failed.is_rolled_back && !shared.process.has_queue() {
-                call.iter().for_each(|&at| jobs[at].doubt = None);
+            if failed.is_rolled_back && !state.process.has_queue() {
+                call.iter().for_each(|&at| jobs[at].suspected_commit = None);
             }
             return self.postpone(jobs, call, &failure, postponement).await;
         }
         self.outages.end_all();
         if size > 1 {
-            shared.metrics.batches_split.increment(1);
+            state.metrics.batches_split.increment(1);
         }
         let Some(at) = failed.culprit else {
             tracing::debug!(size, error = failure.error, "batch failed; splitting it");
@@ -263,7 +270,7 @@ impl<I: Inbox> Runner<I> {
             return Ok(());
         };
         self.size = 1;
-        match shared.options.on_dead {
+        match state.settings.on_dead {
             DeadPolicy::Skip => self.defer(jobs, at, Reason::Failed(&failure)).await,
             DeadPolicy::Stop => self.retry_in_memory(jobs, at, &failure).await,
         }
@@ -277,24 +284,24 @@ impl<I: Inbox> Runner<I> {
         failure: &Failure,
         postponement: Postponement,
     ) -> Result<(), End> {
-        let shared = self.shared.clone();
-        shared.postponed(call.len(), postponement, &failure.error);
-        let stays_at_broker = self.queue.is_some() && shared.options.on_dead == DeadPolicy::Stop;
-        let in_memory = stays_at_broker || !shared.process.has_queue();
-        let has_room = shared.process.lanes.load().jobs < shared.options.max_pending;
-        let holds_worker = self.queue.is_some() && in_memory && (stays_at_broker || !has_room);
+        let state = self.state.clone();
+        state.postponed(call.len(), postponement, &failure.error);
+        let stays_at_broker = self.buffer.is_some() && state.settings.on_dead == DeadPolicy::Stop;
+        let in_memory = stays_at_broker || !state.process.has_queue();
+        let has_room = state.process.scheduler.load().jobs < state.settings.max_pending;
+        let holds_worker = self.buffer.is_some() && in_memory && (stays_at_broker || !has_room);
         let first = &mut jobs[call[0]];
         if postponement == Postponement::Unavailable {
             if holds_worker {
                 return self.outages.wait(DEPENDENCY, failure.error.clone()).await;
             }
-            first.outages = first.outages.saturating_add(1);
-            let unavailable = &shared.process.unavailable;
-            unavailable.failed(first.id, &failure.error, &shared.notices);
+            first.pauses = first.pauses.saturating_add(1);
+            let unavailable = &state.process.unavailable;
+            unavailable.failed(first.id, &failure.error, &state.notices);
         }
         if in_memory {
-            let delay = postponement.delay().unwrap_or(outage_pause(first.outages));
-            return match self.queue.is_some() && !holds_worker {
+            let delay = postponement.delay().unwrap_or(outage_pause(first.pauses));
+            return match self.buffer.is_some() && !holds_worker {
                 true => self.move_to_lanes(jobs, call, delay).await,
                 false => self.wait_in_memory(jobs, call[0], delay).await,
             };
@@ -313,10 +320,10 @@ impl<I: Inbox> Runner<I> {
         let job = &mut jobs[at];
         let (attempts, delay) = (job.attempt(), self.backoff(job, failure));
         let Some(delay) = delay else {
-            return Err(self.shared.stop_at(&job.record, attempts, &failure.error));
+            return Err(self.state.stop_at(&job.record, attempts, &failure.error));
         };
         job.failures += 1;
-        self.shared
+        self.state
             .retrying(&job.record, attempts, delay, &failure.error);
         self.wait_in_memory(jobs, at, delay).await
     }
@@ -333,7 +340,7 @@ impl<I: Inbox> Runner<I> {
         for (removed, at) in call.iter().enumerate() {
             let job = jobs[at - removed].deferred_until(not_before);
             self.defer(jobs, at - removed, Reason::Turn).await?;
-            self.shared.process.lanes.add(VecDeque::from([job]));
+            self.state.process.scheduler.add(VecDeque::from([job]));
         }
         Ok(())
     }
@@ -345,29 +352,29 @@ impl<I: Inbox> Runner<I> {
         at: usize,
         delay: Duration,
     ) -> Result<(), End> {
-        if self.queue.is_some() {
+        if self.buffer.is_some() {
             return self.stall(delay).await;
         }
         jobs[at].not_before = Some(Instant::now() + delay.min(WAIT_MAX));
-        self.shared.process.lanes.put_back(std::mem::take(jobs));
+        self.state.process.scheduler.put_back(std::mem::take(jobs));
         Ok(())
     }
 
     fn backoff(&self, job: &mut Job, failure: &Failure) -> Option<Duration> {
         let since = *job.failing_since.get_or_insert_with(Utc::now);
-        let delay = self.shared.backoff(job.attempt(), since);
+        let delay = self.state.backoff(job.attempt(), since);
         delay.filter(|_| !failure.is_permanent)
     }
 
     /// Pauses, and lets the reader continue without this worker.
     async fn stall(&mut self, time: Duration) -> Result<(), End> {
-        let _stalled = self.queue.as_ref().map(BufferReceiver::stall);
+        let _stalled = self.buffer.as_ref().map(BufferReceiver::stall);
         self.outages.pause(time).await
     }
 
     fn skip(&self, jobs: &mut VecDeque<Job>) {
         if jobs[0].attempts().is_none() {
-            self.shared.metrics.duplicates.increment(1);
+            self.state.metrics.duplicates.increment(1);
         }
         self.finish(jobs, 0);
     }
@@ -376,8 +383,8 @@ impl<I: Inbox> Runner<I> {
     fn finish(&self, jobs: &mut VecDeque<Job>, at: usize) {
         let Some(job) = jobs.remove(at) else { return };
         if let Origin::Broker(progress) = &job.origin {
-            self.shared.acks.finish(progress, job.record.offset);
+            self.state.acks.finish(progress, job.record.offset);
         }
-        self.shared.finished.fetch_add(1, Ordering::Relaxed);
+        self.state.finished.fetch_add(1, Ordering::Relaxed);
     }
 }

@@ -91,7 +91,7 @@ fn consumer(source: &MinimalSource, inbox: &Inbox, rng: &mut StdRng) -> Consumer
         .name("billing")
         .workers(rng.random_range(1..=4))
         .batch(rng.random_range(1..=8))
-        .queue(rng.random_range(1..=6))
+        .buffer(rng.random_range(1..=6))
         .retry(retry)
         .on("orders", move |record, mut tx| {
             let effect = effect_of(&record);

@@ -1,0 +1,33 @@
+//! When to poll the queue for a retry.
+
+use std::collections::BTreeSet;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+/// Later backoffs end with a regular poll.
+const WAKEUPS_MAX: usize = 1_024;
+
+/// When the backoffs end that this process chose.
+#[derive(Default)]
+pub(crate) struct Wakeups {
+    times: Mutex<BTreeSet<Instant>>,
+    pub(crate) added: Notify,
+}
+
+impl Wakeups {
+    pub(crate) fn add(&self, delay: Duration) {
+        let mut times = self.times();
+        times.extend(Instant::now().checked_add(delay));
+        if times.len() > WAKEUPS_MAX {
+            times.pop_last();
+        }
+        self.added.notify_one();
+    }
+
+    pub(crate) fn times(&self) -> MutexGuard<'_, BTreeSet<Instant>> {
+        self.times.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
