@@ -200,7 +200,7 @@ begin
            '27:728aa6f7bee96789648ecc982f896e613f40c986cb96b1575a436ed83d570a0f595dc9382dcc2668545b1053e444e2f8',
            '28:757d907ed052748ed1638f78f0ffa6e2f4c5eb462317026a926a3ddd651a71e4acdbd3b52d667fcf10f5fc9e7a0043ed',
            '29:91b6d49250da17e98b1b4b291bec02661d28c18165eb0fe064ad87648369a22cd20212d46d321a4380785c583e692218',
-           '30:e816fa1d1064badc7d90107146f80bc1418891da9d7ac7fd2e5046f890d994255f38e377012a426924dd4a714bccd4c1',
+           '30:37e82f64db12c7f7f3ebf8081c6079330e6f8e9b9b9c55aeda7fa68162672375a2d84283ca630b80d5dede922b152bb4',
            '2:304b7fd947b8691b0b26c401efc64c312682f9e9410c874c4d8a6dedb78283b481302cf34bc0d5ef9569378bdd725b6c',
            '3:afe80b9c577ca0945de79d79eaf53ca65dc11fce6de9b2325b75c8d2b5e6784400cc19d314ae6763e927ff79fb8a5064',
            '4:83953d7fbe5d9635f74d9e35f033b57458e72bb18ffc2074a234be483219b6ebb94b375363fa1885296e70111ff67571',
@@ -4819,11 +4819,291 @@ select distinct on (d.consumer, d.lane)
   from "outbox".inbox_deferred d order by d.consumer, d.lane, d.position
     on conflict do nothing;
 
+-- File: 16_inbox_claim.sql
+
+-- The handler's transaction (consumer/README.md): inbox_claim with its steps, and inbox_verify.
+-- A step has no settings or privileges of its own, and runs with those of its caller.
+
+-- Decides what happens to each message, in the handler's transaction. Returns the letter of a verdict
+-- for each (16_inbox_encoding.sql), a space, and the transaction's ticket.
+--
+--   apply    it is now in the inbox        duplicate      it was applied before
+--   defer    pass it to inbox_requeue      dead_lettered  this copy was dead-lettered
+--   waiting  it is in inbox_deferred
+--
+-- p_attempts is null for messages from the broker. For those from the queue, it is the number that
+-- came with them. p_started says that inbox_start was called. Unless the session has a timeout, the
+-- server cancels a statement a second after p_timeout_ms, when the runtime's own has fired. It also
+-- ends the transaction of a frozen process. A message that another transaction holds fails the call
+-- after 2 s, so that it keeps no worker waiting.
+--
+-- The usual path of a single message is written out, because a step would cost each message a call.
+create or replace function "outbox".inbox_claim(
+    p_consumer text, p_references text, p_attempts integer, p_started boolean, p_timeout_ms bigint
+) returns text
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+set lock_timeout = '2s'
+as $$
+declare
+    packed constant bytea := decode(p_references, 'hex');
+    messages constant integer := "outbox".inbox_reference_count(packed);
+    ids uuid[];
+    lanes uuid[];
+    -- Each message is either new or a duplicate, so the insert into the inbox decides.
+    is_plain boolean := false;
+    verdicts text;
+    ignored text;
+begin
+    ignored := "outbox".inbox_authorize(p_consumer);
+    if (messages > 0 and "outbox".inbox_references_are_complete(packed)) is not true then
+        raise exception using errcode = '22023', message = 'a reference has 96 hex digits';
+    end if;
+    if current_setting('synchronous_commit') = 'off' then
+        ignored := set_config('synchronous_commit', 'local', true);
+    end if;
+    if p_timeout_ms > 0 and current_setting('statement_timeout') = '0' then
+        ignored := set_config('statement_timeout', (least(p_timeout_ms, 2e9) + 1000)::text, true);
+    end if;
+    if p_timeout_ms > 0 and current_setting('idle_in_transaction_session_timeout') = '0' then
+        ignored := set_config('idle_in_transaction_session_timeout',
+                              (least(p_timeout_ms, 2e9) + 30000)::text, true);
+    end if;
+    for n in 1..messages loop
+        ids[n] := "outbox".inbox_reference_id(packed, n);
+        lanes[n] := "outbox".inbox_reference_lane(packed, n);
+    end loop;
+
+    if p_attempts is null and not p_started then
+        -- From the broker: no key may have a queued message, and no message a dead-lettered copy.
+        is_plain := not exists (
+            select from generate_series(1, messages) n
+             where (select k.waits from "outbox".inbox_key_waits(p_consumer, ids[n], lanes[n]) k)
+                or (select true from "outbox".inbox_final f
+                     where f.consumer = p_consumer and f.message_id = ids[n] limit 1));
+    elsif messages = 1 and not p_started then
+        -- From the queue: the message must be the first of its lane.
+        -- A row without an error has never failed, so no dead letter or lane needs attention.
+        delete from "outbox".inbox_deferred where ctid = (
+            select d.ctid from "outbox".inbox_deferred d
+             where d.consumer = p_consumer and d.message_id between ids[1] and ids[1]
+               and d.attempts = p_attempts and d.error is null and d.due_at is null and not d.blocked
+               and d.position = (
+                   select h.position from "outbox".inbox_deferred h
+                    where h.consumer = p_consumer and h.lane = d.lane and h.position >= (
+                          select l.head from "outbox".inbox_lane l where l.consumer = p_consumer and l.lane = d.lane)
+                    order by h.position limit 1)
+             order by d.message_id limit 1 for update skip locked);
+        is_plain := found;
+    elsif not p_started then
+        is_plain := "outbox".inbox_claim_dequeue_batch(p_consumer, ids, lanes, p_attempts);
+    end if;
+
+    if not is_plain then
+        verdicts := "outbox".inbox_claim_each(p_consumer, packed, ids, lanes, p_attempts, p_started);
+    elsif messages > 1 then
+        verdicts := "outbox".inbox_claim_accept_batch(p_consumer, ids);
+    else
+        insert into "outbox".inbox (consumer, message_id) values (p_consumer, ids[1])
+            on conflict on constraint inbox_pkey do nothing;
+        verdicts := case when found then "outbox".inbox_verdict('apply')
+                         else "outbox".inbox_verdict('duplicate') end;
+    end if;
+    return verdicts || ' ' || coalesce(pg_current_xact_id_if_assigned()::text, '0');
+end
+$$;
+
+-- Deletes a batch from the queue, and returns true, if none of its messages has failed before or is
+-- locked. Otherwise it deletes nothing.
+create or replace function "outbox".inbox_claim_dequeue_batch(
+    p_consumer text, p_ids uuid[], p_lanes uuid[], p_attempts integer
+) returns boolean
+language plpgsql volatile
+as $$
+declare
+    messages constant integer := cardinality(p_ids);
+    queued tid[];
+    is_plain boolean;
+begin
+    -- The batch must have the first messages of each of its lanes, in their order.
+    queued := array(
+        select d.tid
+          from (select m.lane, array_agg(m.id order by m.n)
+                  from unnest(p_lanes, p_ids) with ordinality m (lane, id, n) group by m.lane) b (lane, ids),
+               lateral "outbox".inbox_lane_of(p_consumer, b.lane) l,
+               lateral (select h.tid, h.message_id, row_number() over ()
+                          from "outbox".inbox_rows(p_consumer, b.lane, l.head, cardinality(b.ids)) h
+                       ) d (tid, id, nth)
+         where d.id = b.ids[d.nth]);
+    is_plain := cardinality(queued) = messages and messages = (
+        select count(*) from (
+            select from "outbox".inbox_deferred d
+             where d.ctid = any (queued) and d.attempts = p_attempts and d.error is null
+               and d.due_at is null and not d.blocked for update skip locked) locked);
+    if is_plain then
+        delete from "outbox".inbox_deferred d where d.ctid = any (queued);
+    end if;
+    return is_plain;
+end
+$$;
+
+-- Inserts a batch's ids into the inbox, and returns the verdict apply or duplicate for each.
+create or replace function "outbox".inbox_claim_accept_batch(p_consumer text, p_ids uuid[]) returns text
+language plpgsql volatile
+as $$
+declare
+    messages constant integer := cardinality(p_ids);
+    stored uuid[];
+    verdicts text := '';
+begin
+    -- In a fixed order, transactions with the same ids wait for each other without a deadlock.
+    with accepted as (
+        insert into "outbox".inbox (consumer, message_id)
+        select p_consumer, id from unnest(p_ids) id order by id
+            on conflict on constraint inbox_pkey do nothing
+        returning message_id)
+    select array(select message_id from accepted) into stored;
+    if cardinality(stored) = messages then
+        return repeat("outbox".inbox_verdict('apply'), messages);
+    end if;
+    for n in 1..messages loop
+        verdicts := verdicts || case
+            when p_ids[n] = any (stored) and array_position(p_ids, p_ids[n]) = n
+            then "outbox".inbox_verdict('apply') else "outbox".inbox_verdict('duplicate') end;
+    end loop;
+    return verdicts;
+end
+$$;
+
+-- Returns the verdicts of messages that need a check each, and ends their records in inbox_started.
+create or replace function "outbox".inbox_claim_each(
+    p_consumer text, p_references bytea, p_ids uuid[], p_lanes uuid[], p_attempts integer,
+    p_started boolean
+) returns text
+language plpgsql volatile
+as $$
+declare
+    -- The later messages of these lanes must not overtake the deferred one.
+    deferred_lanes uuid[] := '{}';
+    verdict text;
+    verdicts text := '';
+begin
+    for n in 1..cardinality(p_ids) loop
+        verdict := "outbox".inbox_claim_one(
+            p_consumer, p_ids[n], "outbox".inbox_reference_copy(p_references, n), p_lanes[n],
+            p_attempts, p_started, p_lanes[n] = any (deferred_lanes));
+        verdicts := verdicts || verdict;
+        if verdict = "outbox".inbox_verdict('defer') then
+            deferred_lanes := deferred_lanes || p_lanes[n];
+        elsif p_started and (p_attempts is null or verdict <> "outbox".inbox_verdict('waiting')) then
+            delete from "outbox".inbox_started s
+             where s.consumer = p_consumer and s.message_id = p_ids[n]
+               and (s.interrupted = 0 or verdict <> "outbox".inbox_verdict('waiting'));
+        end if;
+    end loop;
+    return verdicts;
+end
+$$;
+
+-- The verdict for one message. p_follows is true if an earlier one of its batch and lane was deferred.
+create or replace function "outbox".inbox_claim_one(
+    p_consumer text, p_id uuid, p_copy uuid, p_lane uuid, p_attempts integer, p_started boolean,
+    p_follows boolean
+) returns text
+language plpgsql volatile
+as $$
+declare
+    own record;
+    its_lane record;
+    is_new boolean;
+begin
+    if p_attempts is null then
+        if exists (select from "outbox".inbox_applied(p_consumer, p_id)) then
+            return "outbox".inbox_verdict('duplicate');
+        elsif exists (select from "outbox".inbox_final f
+                       where f.consumer = p_consumer and f.message_id = p_id and f.copy = p_copy)
+        then
+            return "outbox".inbox_verdict('dead_lettered');
+        end if;
+        select d.lane, d.position, d.blocked, d.due_at into own from "outbox".inbox_queued(p_consumer, p_id) d;
+        if not own.blocked then
+            return "outbox".inbox_verdict('waiting');
+        end if;
+    else
+        select d.lane, d.position, d.blocked, d.due_at into own from "outbox".inbox_deferred d
+         where d.consumer = p_consumer and d.message_id between p_id and p_id and d.attempts = p_attempts
+           and not d.blocked
+         order by d.message_id limit 1 for update skip locked;
+        if not found then
+            return "outbox".inbox_verdict('waiting');
+        end if;
+    end if;
+    -- A postponed message keeps its number of attempts, so only the time shows that a job is outdated.
+    select l.head is not null and l.ready_at is null as is_parked,
+           (select h.position from "outbox".inbox_rows(p_consumer, coalesce(own.lane, p_lane), l.head, 1) h)
+               < coalesce(own.position, 9223372036854775807)
+           or l.trouble in ('postponed', 'unavailable') and l.ready_at is null
+              and own.due_at > clock_timestamp()
+           -- A broker's reference names no store. inbox_requeue finds the message's own lane.
+           or own.lane is null and exists (select from "outbox".inbox_key_waits(p_consumer, p_id, p_lane))
+           as must_wait
+      into its_lane
+      from (select) one left join "outbox".inbox_lane_of(p_consumer, coalesce(own.lane, p_lane)) l on true;
+    if p_follows or its_lane.must_wait then
+        if p_attempts is null then
+            return "outbox".inbox_verdict('defer');
+        end if;
+        -- It does not run now, so a later crash must not count against it.
+        delete from "outbox".inbox_started s where s.consumer = p_consumer and s.message_id = p_id;
+        return "outbox".inbox_verdict('waiting');
+    end if;
+    if p_started then
+        if exists (select from "outbox".inbox_started s
+                    where s.consumer = p_consumer and s.message_id = p_id and s.interrupted > 0)
+        then
+            return "outbox".inbox_verdict('defer');
+        end if;
+    end if;
+    insert into "outbox".inbox (consumer, message_id) values (p_consumer, p_id)
+        on conflict on constraint inbox_pkey do nothing;
+    is_new := found;
+    if own.position is not null then
+        if its_lane.is_parked then
+            -- No fetch returned this message: it is a broker's copy of a letter that blocks its key.
+            update "outbox".inbox_lane l set ready_at = clock_timestamp()
+             where l.consumer = p_consumer and l.lane = own.lane;
+        end if;
+        delete from "outbox".inbox_deferred d
+         where (d.consumer, d.message_id, d.lane, d.position) = (p_consumer, p_id, own.lane, own.position);
+        delete from "outbox".inbox_dead d
+         where d.consumer = p_consumer and d.message_id = p_id and d.headers ? 'outbox-blocks-key';
+    end if;
+    return case when is_new then "outbox".inbox_verdict('apply')
+                else "outbox".inbox_verdict('duplicate') end;
+end
+$$;
+
+-- Fails with 2D000 unless this is still the transaction that inbox_claim gave the ticket.
+create or replace function "outbox".inbox_verify(p_ticket text) returns void
+language plpgsql volatile
+as $$
+begin
+    if (pg_catalog.pg_current_xact_id_if_assigned()::text operator(pg_catalog.=) p_ticket) is not true then
+        raise exception using errcode = '2D000', message = 'the handler ended its transaction';
+    end if;
+end
+$$;
+
 -- File: 16_inbox_contract.sql
 
--- The consumer contract's functions (docs/internals/consumers.md). They need only the inbox tables, so
--- they can also be created in a database without an outbox. 16_inbox_lanes.sql explains the planner
--- settings.
+-- The calls that precede an attempt (consumer/README.md). Like the functions of the other 16_inbox_*
+-- files, they need only the inbox tables, so they can be created in a database without an outbox.
+-- 16_inbox_lanes.sql explains the planner settings.
 --
 -- A "reference" names one delivery in 96 hex digits: the message's id, its copy and its lane.
 
@@ -4947,12 +5227,13 @@ set search_path = pg_catalog, pg_temp
 as $$
 declare
     packed constant bytea := decode(p_references, 'hex');
+    messages constant integer := "outbox".inbox_reference_count(packed);
 begin
     perform "outbox".inbox_authorize(p_consumer);
     perform set_config('synchronous_commit', 'off', true);
     insert into "outbox".inbox_started as s (consumer, message_id, run, alone)
-    select distinct p_consumer, encode(substr(packed, place, 16), 'hex')::uuid, p_run, p_alone
-      from generate_series(1, length(packed), 48) place order by 2
+    select distinct p_consumer, "outbox".inbox_reference_id(packed, n), p_run, p_alone
+      from generate_series(1, messages) n order by 2
         on conflict on constraint inbox_started_pkey do update
        set interrupted = greatest(s.interrupted,
                case when s.run = excluded.run then 0 when s.alone then 2 else 1 end),
@@ -4960,433 +5241,70 @@ begin
 end
 $$;
 
--- The verdict of inbox_claim for one message. It runs with that function's settings.
-create or replace function "outbox".inbox_claim_one(
-    p_consumer text, p_id uuid, p_copy uuid, p_lane uuid, p_attempts integer, p_started boolean,
-    p_follows boolean
-) returns text
-language plpgsql volatile
+-- File: 16_inbox_encoding.sql
+
+-- How verdicts and references are encoded (consumer/README.md). The planner inlines these functions
+-- or replaces them by constants, so they cost no call. A SET clause would prevent inlining.
+
+-- The letter that stands for a verdict in the results of inbox_claim and inbox_append. Only the steps
+-- of inbox_add see unblock.
+create or replace function "outbox".inbox_verdict(p_name text) returns text
+language sql immutable parallel safe
 as $$
-declare
-    own record;
-    its_lane record;
-    is_new boolean;
-begin
-    if p_attempts is null then
-        if exists (select from "outbox".inbox_applied(p_consumer, p_id)) then
-            return 'd';
-        elsif exists (select from "outbox".inbox_final f
-                       where f.consumer = p_consumer and f.message_id = p_id and f.copy = p_copy)
-        then
-            return 'f';
-        end if;
-        select d.lane, d.position, d.blocked, d.due_at into own from "outbox".inbox_queued(p_consumer, p_id) d;
-        if not own.blocked then
-            return 'w';
-        end if;
-    else
-        select d.lane, d.position, d.blocked, d.due_at into own from "outbox".inbox_deferred d
-         where d.consumer = p_consumer and d.message_id between p_id and p_id and d.attempts = p_attempts
-           and not d.blocked
-         order by d.message_id limit 1 for update skip locked;
-        if not found then
-            return 'w';
-        end if;
-    end if;
-    -- A postponed message keeps its number of attempts, so only the time shows that a job is outdated.
-    select l.head is not null and l.ready_at is null as is_parked,
-           (select h.position from "outbox".inbox_rows(p_consumer, coalesce(own.lane, p_lane), l.head, 1) h)
-               < coalesce(own.position, 9223372036854775807)
-           or l.trouble in ('postponed', 'unavailable') and l.ready_at is null
-              and own.due_at > clock_timestamp()
-           -- A broker's reference names no store. inbox_requeue finds the message's own lane.
-           or own.lane is null and exists (select from "outbox".inbox_key_waits(p_consumer, p_id, p_lane))
-           as must_wait
-      into its_lane
-      from (select) one left join "outbox".inbox_lane_of(p_consumer, coalesce(own.lane, p_lane)) l on true;
-    if p_follows or its_lane.must_wait then
-        if p_attempts is null then
-            return 's';
-        end if;
-        -- It does not run now, so a later crash must not count against it.
-        delete from "outbox".inbox_started s where s.consumer = p_consumer and s.message_id = p_id;
-        return 'w';
-    end if;
-    if p_started then
-        if exists (select from "outbox".inbox_started s
-                    where s.consumer = p_consumer and s.message_id = p_id and s.interrupted > 0)
-        then
-            return 's';
-        end if;
-    end if;
-    insert into "outbox".inbox (consumer, message_id) values (p_consumer, p_id)
-        on conflict on constraint inbox_pkey do nothing;
-    is_new := found;
-    if own.position is not null then
-        if its_lane.is_parked then
-            -- No fetch returned this message: it is a broker's copy of a letter that blocks its key.
-            update "outbox".inbox_lane l set ready_at = clock_timestamp()
-             where l.consumer = p_consumer and l.lane = own.lane;
-        end if;
-        delete from "outbox".inbox_deferred d
-         where (d.consumer, d.message_id, d.lane, d.position) = (p_consumer, p_id, own.lane, own.position);
-        delete from "outbox".inbox_dead d
-         where d.consumer = p_consumer and d.message_id = p_id and d.headers ? 'outbox-blocks-key';
-    end if;
-    return case when is_new then 'a' else 'd' end;
-end
+    select case p_name
+        when 'apply' then 'a'
+        when 'duplicate' then 'd'
+        when 'dead_lettered' then 'f'
+        when 'defer' then 's'
+        when 'waiting' then 'w'
+        when 'unblock' then 'b'
+    end
 $$;
 
--- Decides what happens to each message, in the handler's transaction. Returns one letter for each,
--- a space, and the transaction's ticket.
---
---   a  apply it: it is now in the inbox      d  it is a duplicate
---   s  pass it to inbox_defer                f  this copy was dead-lettered
---   w  it waits in inbox_deferred
---
--- p_attempts is null for messages from the broker. For those from the queue, it is the number that
--- came with them. p_started says that inbox_start was called. Unless the session has a timeout, the
--- server cancels a statement a second after p_timeout_ms, when the runtime's own has fired. It also
--- ends the transaction of a frozen process. A message that another transaction holds fails the call
--- after 2 s, so that it keeps no worker waiting.
-create or replace function "outbox".inbox_claim(
-    p_consumer text, p_references text, p_attempts integer, p_started boolean, p_timeout_ms bigint
-) returns text
-language plpgsql volatile security definer
-set search_path = pg_catalog, pg_temp
-set enable_seqscan = off
-set enable_bitmapscan = off
-set enable_sort = off
-set jit = off
-set plan_cache_mode = force_generic_plan
-set lock_timeout = '2s'
+-- A reference has 48 bytes: 16 each for the message's id, its copy and its lane. The functions below
+-- take a batch's references as bytes, because substr reads a text from its start. p_n counts from 1.
+create or replace function "outbox".inbox_references_are_complete(p_references bytea) returns boolean
+language sql immutable parallel safe
 as $$
-declare
-    -- As bytes, because substr reads a text from its start.
-    packed constant bytea := decode(p_references, 'hex');
-    messages constant integer := length(packed) / 48;
-    ids uuid[];
-    lanes uuid[];
-    -- Nothing stands in the way of any of the messages.
-    is_plain boolean := false;
-    queued tid[];
-    stored uuid[] := '{}';
-    verdicts text := '';
-    ignored text;
-begin
-    ignored := "outbox".inbox_authorize(p_consumer);
-    if (messages > 0 and length(packed) % 48 = 0) is not true then
-        raise exception using errcode = '22023', message = 'a reference has 96 hex digits';
-    end if;
-    if current_setting('synchronous_commit') = 'off' then
-        ignored := set_config('synchronous_commit', 'local', true);
-    end if;
-    if p_timeout_ms > 0 and current_setting('statement_timeout') = '0' then
-        ignored := set_config('statement_timeout', (least(p_timeout_ms, 2e9) + 1000)::text, true);
-    end if;
-    if p_timeout_ms > 0 and current_setting('idle_in_transaction_session_timeout') = '0' then
-        ignored := set_config('idle_in_transaction_session_timeout',
-                              (least(p_timeout_ms, 2e9) + 30000)::text, true);
-    end if;
-    for n in 1..messages loop
-        ids[n] := encode(substr(packed, n * 48 - 47, 16), 'hex');
-        lanes[n] := encode(substr(packed, n * 48 - 15, 16), 'hex');
-    end loop;
-    if p_attempts is null and not p_started then
-        is_plain := not exists (
-            select from generate_series(1, messages) n
-             where (select k.waits from "outbox".inbox_key_waits(p_consumer, ids[n], lanes[n]) k)
-                or (select true from "outbox".inbox_final f
-                     where f.consumer = p_consumer and f.message_id = ids[n] limit 1));
-    elsif messages = 1 and not p_started then
-        -- A row without an error has never failed, so no dead letter or lane needs attention.
-        delete from "outbox".inbox_deferred where ctid = (
-            select d.ctid from "outbox".inbox_deferred d
-             where d.consumer = p_consumer and d.message_id between ids[1] and ids[1]
-               and d.attempts = p_attempts and d.error is null and d.due_at is null and not d.blocked
-               and d.position = (
-                   select h.position from "outbox".inbox_deferred h
-                    where h.consumer = p_consumer and h.lane = d.lane and h.position >= (
-                          select l.head from "outbox".inbox_lane l where l.consumer = p_consumer and l.lane = d.lane)
-                    order by h.position limit 1)
-             order by d.message_id limit 1 for update skip locked);
-        is_plain := found;
-    elsif not p_started then
-        -- The batch must have the first messages of each of its lanes, in their order.
-        queued := array(
-            select d.tid
-              from (select m.lane, array_agg(m.id order by m.n)
-                      from unnest(lanes, ids) with ordinality m (lane, id, n) group by m.lane) b (lane, ids),
-                   lateral "outbox".inbox_lane_of(p_consumer, b.lane) l,
-                   lateral (select h.tid, h.message_id, row_number() over ()
-                              from "outbox".inbox_rows(p_consumer, b.lane, l.head, cardinality(b.ids)) h
-                           ) d (tid, id, nth)
-             where d.id = b.ids[d.nth]);
-        is_plain := cardinality(queued) = messages and messages = (
-            select count(*) from (
-                select from "outbox".inbox_deferred d
-                 where d.ctid = any (queued) and d.attempts = p_attempts and d.error is null
-                   and d.due_at is null and not d.blocked for update skip locked) locked);
-        if is_plain then
-            delete from "outbox".inbox_deferred d where d.ctid = any (queued);
-        end if;
-    end if;
-    if is_plain then
-        if messages = 1 then
-            insert into "outbox".inbox (consumer, message_id) values (p_consumer, ids[1])
-                on conflict on constraint inbox_pkey do nothing;
-            verdicts := case when found then 'a' else 'd' end;
-        else
-            -- In a fixed order, transactions with the same ids wait for each other without a deadlock.
-            with accepted as (
-                insert into "outbox".inbox (consumer, message_id)
-                select p_consumer, id from unnest(ids) id order by id
-                    on conflict on constraint inbox_pkey do nothing
-                returning message_id)
-            select array(select message_id from accepted) into stored;
-            if cardinality(stored) = messages then
-                verdicts := repeat('a', messages);
-            else
-                for n in 1..messages loop
-                    verdicts := verdicts || case
-                        when ids[n] = any (stored) and array_position(ids, ids[n]) = n then 'a'
-                        else 'd' end;
-                end loop;
-            end if;
-        end if;
-    else
-        for n in 1..messages loop
-            verdicts := verdicts || "outbox".inbox_claim_one(
-                p_consumer, ids[n], encode(substr(packed, n * 48 - 31, 16), 'hex')::uuid, lanes[n],
-                p_attempts, p_started, lanes[n] = any (stored));
-            if right(verdicts, 1) = 's' then
-                stored := stored || lanes[n];
-            elsif p_started and (p_attempts is null or right(verdicts, 1) <> 'w') then
-                delete from "outbox".inbox_started s
-                 where s.consumer = p_consumer and s.message_id = ids[n]
-                   and (s.interrupted = 0 or right(verdicts, 1) <> 'w');
-            end if;
-        end loop;
-    end if;
-    return verdicts || ' ' || coalesce(pg_current_xact_id_if_assigned()::text, '0');
-end
+    select length(p_references) % 48 = 0
 $$;
 
--- Fails with 2D000 unless this is still the transaction that inbox_claim gave the ticket.
-create or replace function "outbox".inbox_verify(p_ticket text) returns void
-language plpgsql volatile
+-- An incomplete last reference counts too.
+create or replace function "outbox".inbox_reference_count(p_references bytea) returns integer
+language sql immutable parallel safe
 as $$
-begin
-    if (pg_catalog.pg_current_xact_id_if_assigned()::text operator(pg_catalog.=) p_ticket) is not true then
-        raise exception using errcode = '2D000', message = 'the handler ended its transaction';
-    end if;
-end
+    select (length(p_references) + 47) / 48
 $$;
 
--- Takes over a message that was not applied, so that the caller can acknowledge it. p_error is set
--- after a failed attempt, and p_retry_ms is then null if no other attempt may follow. p_ticket is
--- that attempt's, unless it was the commit that failed. The outcome is one of:
---
---   waiting  it is in inbox_deferred         done  it already had an outcome
---   dead     it is a dead letter
---
--- Without p_uses_attempt, p_error is the reason to wait, and a null p_retry_ms means an outage.
-create or replace function "outbox".inbox_requeue(
-    p_consumer text, p_reference text, p_topic text, p_partition integer, p_offset bigint,
-    p_key bytea, p_payload bytea, p_content_type text, p_headers jsonb, p_envelope bytea,
-    p_created_ms bigint, p_attempts integer, p_error text, p_retry_ms bigint, p_ticket text,
-    p_max_attempts integer, p_uses_attempt boolean, p_block_key boolean,
-    out outcome text, out attempts integer, out error text
-)
-language plpgsql volatile security definer
-set search_path = pg_catalog, pg_temp
-set enable_seqscan = off
-set enable_bitmapscan = off
-set enable_sort = off
-set jit = off
-set plan_cache_mode = force_generic_plan
-set lock_timeout = '2s'
+create or replace function "outbox".inbox_reference_id(p_references bytea, p_n integer) returns uuid
+language sql immutable parallel safe
 as $$
-declare
-    crashes_max constant integer := 3;
-    its_id constant uuid := substr(p_reference, 1, 32);
-    its_copy constant uuid := substr(p_reference, 33, 32);
-    its_lane uuid := substr(p_reference, 65, 32);
-    blocks constant boolean := p_block_key and p_key is not null;
-    -- The attempt's own inbox row is visible, so its handler has committed.
-    committed constant boolean := exists (
-        select from "outbox".inbox_applied(p_consumer, its_id) i where i.xid = p_ticket::xid8::xid);
-    postponed constant boolean := p_error is not null and p_uses_attempt is false and not committed;
-    own record;
-    interruption integer;
-    crashed integer;
-    failures constant integer := coalesce(p_attempts, 0) + (p_error is not null and not postponed)::integer;
-    first bigint;
-    kind text;
-    since timestamptz;
-    due timestamptz;
-    place bigint;
-begin
-    perform "outbox".inbox_authorize(p_consumer);
-    p_headers := coalesce(p_headers, '{}');
-    -- Any other shape would make the dead letters of every consumer unreadable.
-    if jsonb_typeof(p_headers) <> 'object'
-       or jsonb_path_exists(p_headers, 'strict $.* ? (@.type() != "string")', silent => true)
-    then
-        raise exception using errcode = '22023',
-            message = 'headers must be a JSON object whose values are strings';
-    end if;
-    if current_setting('synchronous_commit') = 'off' then
-        perform set_config('synchronous_commit', 'local', true);
-    end if;
-    -- After a rebalance, another process may be applying the message. Only an insert waits for it.
-    begin
-        insert into "outbox".inbox (consumer, message_id) values (p_consumer, its_id)
-            on conflict on constraint inbox_pkey do nothing;
-        raise sqlstate 'P0002';
-    exception when no_data_found then
-        null;
-    end;
-    select d.ctid, d.lane, d.position, d.copy, d.attempts, d.crashes, d.blocked into own
-      from "outbox".inbox_deferred d
-     where d.consumer = p_consumer and d.message_id between its_id and its_id
-     order by d.message_id limit 1 for update;
-    if own.lane is null and p_headers ? 'outbox-store' then
-        select o.lane into its_lane from "outbox".inbox_open_lane(
-            p_consumer, coalesce("outbox".inbox_store_lane(p_key, p_headers), its_lane), p_key) o;
-    end if;
-    its_lane := coalesce(own.lane, its_lane);
-    perform "outbox".inbox_limit_idle();
-
-    outcome := 'done';
-    if exists (select from "outbox".inbox_final f
-                where f.consumer = p_consumer and f.message_id = its_id and f.copy = its_copy)
-    then
-        -- A destination may have appended the copy while it was being dead-lettered.
-        if own.copy = its_copy and not own.blocked then
-            perform "outbox".inbox_remove(p_consumer, own.lane, own.ctid);
-        end if;
-        return;
-    elsif committed then
-        -- The inbox's trigger takes every delete for pruning. This time leaves no cutoff.
-        update "outbox".inbox i set accepted_at = '-infinity'
-         where i.consumer = p_consumer and i.message_id = its_id;
-        delete from "outbox".inbox i
-         where i.consumer = p_consumer and i.message_id = its_id and i.accepted_at = '-infinity';
-        delete from "outbox".inbox_pruned p where p.consumer = p_consumer and p.up_to = '-infinity';
-    elsif exists (select from "outbox".inbox_applied(p_consumer, its_id)) then
-        perform "outbox".inbox_remove(p_consumer, own.lane, own.ctid);
-        return;
-    elsif p_attempts is distinct from (case when not own.blocked then own.attempts end) then
-        return;
-    end if;
-
-    delete from "outbox".inbox_started s where s.consumer = p_consumer and s.message_id = its_id
-    returning case when p_error is null then s.interrupted end into interruption;
-    interruption := coalesce(interruption, 0);
-    crashed := (case when not own.blocked then own.crashes else 0 end) + (interruption = 2)::integer;
-    attempts := failures + crashed;
-    error := left(case
-        when committed then 'the handler ended its transaction with a commit, so part of its '
-            'effect may be stored. Hint: leave commit and rollback to the consumer. It reported: '
-            || p_error
-        when interruption > 0 then 'the process ended while its handler ran'
-        else p_error end, 4096);
-    outcome := case
-        when postponed then 'waiting'
-        when committed or p_error is not null and (p_retry_ms is null or failures >= p_max_attempts)
-          or interruption = 2 and (crashed >= crashes_max or attempts >= p_max_attempts)
-        then 'dead' else 'waiting' end;
-
-    if outcome = 'dead' then
-        delete from "outbox".inbox_dead d
-         where d.consumer = p_consumer and d.message_id = its_id
-           and (d.headers ? 'outbox-blocks-key'
-                or (d.topic, d."partition", d."offset") = (p_topic, p_partition, p_offset));
-        insert into "outbox".inbox_dead
-            (consumer, message_id, topic, "partition", "offset", key, payload, content_type, headers,
-             attempts, error)
-        values
-            (p_consumer, its_id, p_topic, p_partition, p_offset, p_key, coalesce(p_payload, ''),
-             p_content_type,
-             case when blocks then p_headers || '{"outbox-blocks-key": "true"}'
-                  else p_headers - 'outbox-blocks-key' end,
-             inbox_requeue.attempts, inbox_requeue.error);
-        insert into "outbox".inbox_final values (p_consumer, its_id, its_copy);
-        if not blocks then
-            perform "outbox".inbox_remove(p_consumer, own.lane, own.ctid);
-            return;
-        end if;
-        -- The dead letter has the content.
-        p_key := null;
-        p_payload := '';
-        p_envelope := '';
-    end if;
-
-    place := ("outbox".inbox_reserve(p_consumer, array[its_lane], (own.position is null)::integer))[1];
-    place := coalesce(own.position, place);
-    kind := case
-        when outcome = 'dead' or p_error is null and interruption = 0 then null
-        when postponed then case when p_retry_ms is null then 'unavailable' else 'postponed' end
-        when attempts >= greatest(1, least(p_max_attempts - 1, ceil(p_max_attempts * 0.75))) then 'exhausting'
-        else 'retrying' end;
-    select h.position, case when l.head = place and (l.trouble = kind or (l.trouble, kind) = ('retrying', 'exhausting'))
-                            then l.trouble_since else clock_timestamp() end
-      into first, since
-      from "outbox".inbox_lane_of(p_consumer, its_lane) l
-      left join lateral "outbox".inbox_rows(p_consumer, its_lane, l.head, 1) h on true;
-    if committed and own.position is null then
-        place := coalesce(first - 1, place);
-    end if;
-    first := least(first, place);
-    -- A postponed message that follows another one waits with it.
-    if kind is not null and not (postponed and place > first) then
-        due := clock_timestamp() + make_interval(secs => case
-            when p_error is null then 1
-            when kind = 'unavailable' then least(30, greatest(1, extract(epoch from clock_timestamp() - since) / 2))
-            else greatest(0, least(p_retry_ms, 1e12)) / 1000.0 end);
-    end if;
-    insert into "outbox".inbox_deferred as d
-    values (p_consumer, its_lane, place, its_id, its_copy, p_partition,
-            p_offset, p_key, coalesce(p_payload, ''), p_envelope,
-            to_timestamp(greatest(0, least(p_created_ms, 2e14)) / 1000.0), failures, crashed,
-            interruption > 0, outcome = 'dead', due, inbox_requeue.error, session_user)
-        on conflict on constraint inbox_deferred_message do update
-       set copy = excluded.copy, "partition" = excluded."partition", "offset" = excluded."offset",
-           key = excluded.key, payload = excluded.payload, envelope = excluded.envelope,
-           attempts = excluded.attempts, crashes = excluded.crashes, alone = excluded.alone,
-           blocked = excluded.blocked, due_at = excluded.due_at, error = coalesce(excluded.error, d.error),
-           login = case d.login when '' then '' else excluded.login end;
-    if place = first then
-        update "outbox".inbox_lane l
-           set head = place, trouble = kind, trouble_since = case when kind is not null then since end,
-               ready_at = case when kind is null then l.ready_at end
-         where l.consumer = p_consumer and l.lane = its_lane;
-    end if;
-    if kind is null or place > first then
-        perform "outbox".inbox_review(p_consumer, array[its_lane], false);
-    end if;
-end
+    select encode(substr(p_references, (p_n - 1) * 48 + 1, 16), 'hex')::uuid
 $$;
 
--- inbox_requeue for runtimes that always use an attempt. It ignores p_max_pending.
-create or replace function "outbox".inbox_defer(
-    p_consumer text, p_reference text, p_topic text, p_partition integer, p_offset bigint,
-    p_key bytea, p_payload bytea, p_content_type text, p_headers jsonb, p_envelope bytea,
-    p_created_ms bigint, p_attempts integer, p_error text, p_retry_ms bigint, p_ticket text,
-    p_max_attempts integer, p_max_pending integer, p_block_key boolean,
-    out outcome text, out attempts integer, out error text
-)
-language plpgsql volatile security definer
-set search_path = pg_catalog, pg_temp
+create or replace function "outbox".inbox_reference_copy(p_references bytea, p_n integer) returns uuid
+language sql immutable parallel safe
 as $$
-begin
-    select r.* into outcome, attempts, error from "outbox".inbox_requeue(
-        p_consumer, p_reference, p_topic, p_partition, p_offset, p_key, p_payload, p_content_type, p_headers,
-        p_envelope, p_created_ms, p_attempts, p_error, p_retry_ms, p_ticket, p_max_attempts, true,
-        p_block_key) r;
-end
+    select encode(substr(p_references, (p_n - 1) * 48 + 17, 16), 'hex')::uuid
 $$;
+
+create or replace function "outbox".inbox_reference_lane(p_references bytea, p_n integer) returns uuid
+language sql immutable parallel safe
+as $$
+    select encode(substr(p_references, (p_n - 1) * 48 + 33, 16), 'hex')::uuid
+$$;
+
+-- One of the lanes that a runtime passes to inbox_fetch, which have 16 bytes each.
+create or replace function "outbox".inbox_held_lane(p_lanes bytea, p_n integer) returns uuid
+language sql immutable parallel safe
+as $$
+    select encode(substr(p_lanes, (p_n - 1) * 16 + 1, 16), 'hex')::uuid
+$$;
+
+-- File: 16_inbox_heartbeat.sql
+
+-- The heartbeat of a consumer's process (consumer/README.md), and the repairs that run with it.
+-- A step has no settings or privileges of its own, and runs with those of its caller.
 
 -- Records an event of a process: 'start', 'alive', 'progress' or 'stop'. p_lost is the number of
 -- records that the broker deleted unread since the last call. Returns whether a process of the
@@ -5404,11 +5322,9 @@ set plan_cache_mode = force_generic_plan
 as $$
 declare
     inherited integer;
-    oldest timestamptz;
     scan_from constant timestamptz := "outbox".inbox_ready_from(p_consumer);
     previous constant timestamptz := (select p.seen_at from "outbox".inbox_process p
                                        where p.consumer = p_consumer and p.instance = p_instance);
-    queued bigint := 0;
 begin
     perform "outbox".inbox_authorize(p_consumer);
     if (p_event in ('start', 'alive', 'progress', 'stop') and octet_length(p_instance) <= 63
@@ -5417,7 +5333,34 @@ begin
         raise exception using errcode = '22023', message = 'invalid event, instance or count',
             hint = 'the events are start, alive, progress and stop, and an instance has at most 63 bytes';
     end if;
-    -- A process that has fallen silent has crashed. One that starts under a new name replaces it.
+    inherited := "outbox".inbox_heartbeat_detect_crashes(p_consumer, p_instance, p_event);
+    perform "outbox".inbox_heartbeat_record(p_consumer, p_instance, p_event, p_lost, inherited);
+    if p_event = 'start' then
+        perform "outbox".inbox_heartbeat_prune(p_consumer);
+    elsif p_event = 'stop' then
+        -- Its last report would keep ageing. The lack of reports shows that no process reads.
+        update "outbox".inbox_consumer c set waits_since = null
+         where c.consumer = p_consumer and c.instance = p_instance;
+    end if;
+    perform "outbox".inbox_sweep(p_consumer, coalesce(previous, now()));
+    perform "outbox".inbox_heartbeat_report_age(p_consumer, p_instance, scan_from);
+    perform "outbox".inbox_heartbeat_report_count(p_consumer, p_instance, scan_from);
+    return exists (select from "outbox".inbox_process p
+                    where p.consumer = p_consumer
+                      and p.crashed_at > clock_timestamp() - interval '3 minutes');
+end
+$$;
+
+-- Marks the processes without a heartbeat for a minute as crashed. Returns the number of restarts
+-- that a process inherits if it starts under a new name to replace them, or null.
+create or replace function "outbox".inbox_heartbeat_detect_crashes(
+    p_consumer text, p_instance text, p_event text
+) returns integer
+language plpgsql volatile
+as $$
+declare
+    inherited integer;
+begin
     with silent as (
         select p.instance, p.restarts from "outbox".inbox_process p
          where p.consumer = p_consumer and p.instance <> p_instance and p.running
@@ -5429,11 +5372,22 @@ begin
                restarts = case when p_event = 'start' then 0 else p.restarts end
           from silent s where p.consumer = p_consumer and p.instance = s.instance)
     select max(s.restarts) + 1 into inherited from silent s;
+    return inherited;
+end
+$$;
+
+-- Stores the event in the process's row. A start without a stop before it counts as a crash.
+create or replace function "outbox".inbox_heartbeat_record(
+    p_consumer text, p_instance text, p_event text, p_lost bigint, p_inherited integer
+) returns void
+language plpgsql volatile
+as $$
+begin
     insert into "outbox".inbox_process (consumer, instance) values (p_consumer, p_instance)
         on conflict on constraint inbox_process_pkey do nothing;
     update "outbox".inbox_process p
        set restarts = case p_event
-               when 'start' then greatest(p.restarts + p.running::integer, inherited)
+               when 'start' then greatest(p.restarts + p.running::integer, p_inherited)
                when 'alive' then p.restarts else 0 end,
            crashed_at = case when p_event = 'start' and p.running then clock_timestamp()
                              else p.crashed_at end,
@@ -5442,31 +5396,53 @@ begin
            lost_at = case when p_lost > 0 then clock_timestamp() else p.lost_at end,
            running = p_event <> 'stop', seen_at = clock_timestamp()
      where p.consumer = p_consumer and p.instance = p_instance;
-    if p_event = 'start' then
-        delete from "outbox".inbox_process where ctid = any (array(
-            select p.ctid from "outbox".inbox_process p
-             where p.consumer = p_consumer and p.seen_at < clock_timestamp() - interval '1 day'
-               and not p.running for update skip locked));
-        delete from "outbox".inbox_started where ctid = any (array(
-            select s.ctid from "outbox".inbox_started s
-             where s.consumer = p_consumer and s.started_at < clock_timestamp() - interval '1 day'
-               for update skip locked));
-    end if;
-    if p_event = 'stop' then
-        -- Its last report would go on ageing. Its silence shows that nobody reads.
-        update "outbox".inbox_consumer c set waits_since = null
-         where c.consumer = p_consumer and c.instance = p_instance;
-    end if;
-    perform "outbox".inbox_sweep(p_consumer, coalesce(previous, now()));
-    -- Deferred messages are unapplied, although the broker no longer counts them.
+end
+$$;
+
+-- Deletes the stopped processes and the records of attempts that are older than a day.
+create or replace function "outbox".inbox_heartbeat_prune(p_consumer text) returns void
+language plpgsql volatile
+as $$
+begin
+    delete from "outbox".inbox_process where ctid = any (array(
+        select p.ctid from "outbox".inbox_process p
+         where p.consumer = p_consumer and p.seen_at < clock_timestamp() - interval '1 day'
+           and not p.running for update skip locked));
+    delete from "outbox".inbox_started where ctid = any (array(
+        select s.ctid from "outbox".inbox_started s
+         where s.consumer = p_consumer and s.started_at < clock_timestamp() - interval '1 day'
+           for update skip locked));
+end
+$$;
+
+-- Adds the oldest queued message to the process's report, because the broker no longer counts it.
+create or replace function "outbox".inbox_heartbeat_report_age(
+    p_consumer text, p_instance text, p_from timestamptz
+) returns void
+language plpgsql volatile
+as $$
+declare
+    oldest timestamptz;
+begin
     select min(h.created_at) into oldest
-      from "outbox".inbox_sample(p_consumer, scan_from, 1000) l,
+      from "outbox".inbox_sample(p_consumer, p_from, 1000) l,
            lateral "outbox".inbox_rows(p_consumer, l.lane, l.head, 1) h;
     if oldest is not null then
         update "outbox".inbox_consumer c set waits_since = least(c.waits_since, oldest)
          where c.consumer = p_consumer and c.instance = p_instance;
     end if;
-    -- A process without a broker reports no count. Counts are summed, so one process gets the queue's.
+end
+$$;
+
+-- A process without a broker reports no count. Counts are summed, so one process gets the queue's.
+create or replace function "outbox".inbox_heartbeat_report_count(
+    p_consumer text, p_instance text, p_from timestamptz
+) returns void
+language plpgsql volatile
+as $$
+declare
+    queued bigint := 0;
+begin
     if exists (select from "outbox".inbox_fence f where f.consumer = p_consumer)
        and exists (select from "outbox".inbox_consumer c
                     where c.consumer = p_consumer and c.instance = p_instance and c.waiting is null)
@@ -5475,7 +5451,7 @@ begin
                         where p.consumer = p_consumer and p.instance < p_instance and p.running
                           and p.seen_at > clock_timestamp() - interval '30 seconds')
         then
-            select g.waiting into queued from "outbox".inbox_figures(p_consumer, scan_from) g;
+            select g.waiting into queued from "outbox".inbox_figures(p_consumer, p_from) g;
             update "outbox".inbox_consumer set waiting = 0 where ctid = any (array(
                 select c.ctid from "outbox".inbox_consumer c
                  where c.consumer = p_consumer and c.waiting > 0 for update skip locked));
@@ -5483,9 +5459,98 @@ begin
         update "outbox".inbox_consumer c set waiting = queued
          where c.consumer = p_consumer and c.instance = p_instance;
     end if;
-    return exists (select from "outbox".inbox_process p
-                    where p.consumer = p_consumer
-                      and p.crashed_at > clock_timestamp() - interval '3 minutes');
+end
+$$;
+
+-- Repairs what was changed without these functions: a dead letter that an older release or a DELETE
+-- removed, or a message that was deferred during the upgrade. It checks 1,000 lanes from a random
+-- one on, and writes only for those that are wrong. p_since is the time of the previous call.
+create or replace function "outbox".inbox_sweep(p_consumer text, p_since timestamptz) returns void
+language plpgsql volatile
+as $$
+declare
+    lanes_max constant integer := 1000;
+    start constant uuid := gen_random_uuid();
+    ready_from constant timestamptz := "outbox".inbox_ready_from(p_consumer);
+    is_clean constant boolean := "outbox".inbox_is_clean();
+    late_from constant timestamptz :=
+        case when is_clean then '-infinity' else p_since - interval '30 seconds' end;
+    wrong uuid[];
+begin
+    -- Lanes that were committed after scans had moved past their ready_at.
+    update "outbox".inbox_lane set ready_at = clock_timestamp() where ctid = any (array(
+        select l.ctid from "outbox".inbox_lane l
+         where l.consumer = p_consumer and l.ready_at < ready_from and l.ready_at >= late_from
+         order by l.ready_at limit 10 * lanes_max for update skip locked));
+    -- The newest lease stays for its ready_from.
+    delete from "outbox".inbox_lease where ctid = any (array(
+        select s.ctid from "outbox".inbox_lease s
+         where s.consumer = p_consumer
+           and s.ends_at < (select least(n.ends_at, now()) from "outbox".inbox_lease n
+                             where n.consumer = p_consumer order by n.ends_at desc limit 1)
+           for update skip locked));
+    if not is_clean then
+        return;
+    end if;
+    wrong := "outbox".inbox_sweep_stuck_lanes(p_consumer, start, lanes_max);
+    wrong := wrong || "outbox".inbox_sweep_empty_lanes(p_consumer, start, lanes_max);
+    if wrong <> '{}' then
+        perform "outbox".inbox_review(p_consumer, wrong, false);
+    end if;
+end
+$$;
+
+-- Returns the lanes that could run but that no fetch would find, and creates their missing rows. It
+-- checks p_limit lanes after p_start, and wraps around.
+create or replace function "outbox".inbox_sweep_stuck_lanes(p_consumer text, p_start uuid, p_limit integer)
+returns uuid[]
+language plpgsql volatile
+as $$
+declare
+    wrong uuid[];
+    missing uuid[];
+begin
+    with recursive walk (lane, wrapped, n) as (
+        select p_start, false, 0
+        union all
+        select x.lane, w.wrapped or x.lane <= w.lane, w.n + 1
+          from walk w, lateral (select coalesce(
+                   (select d.lane from "outbox".inbox_deferred d
+                     where d.consumer = p_consumer and d.lane > w.lane order by d.lane limit 1),
+                   (select d.lane from "outbox".inbox_deferred d
+                     where d.consumer = p_consumer order by d.lane limit 1)) offset 0) x (lane)
+         where w.n < p_limit and x.lane is not null
+           and not (w.wrapped and (x.lane > p_start or x.lane <= w.lane)))
+    select array_agg(w.lane), array_agg(w.lane) filter (where l.head is null) into wrong, missing
+      from walk w
+      left join lateral "outbox".inbox_lane_of(p_consumer, w.lane) l on true,
+           lateral "outbox".inbox_rows(p_consumer, w.lane, l.head, 1) h
+     where w.n > 0
+       and (l.head is null or l.ready_at is null and case
+                when h.blocked then not exists (select from "outbox".inbox_blocker(p_consumer, h.message_id))
+                else h.due_at is null end);
+    if missing is not null then
+        perform "outbox".inbox_reserve(p_consumer, missing, 0);
+    end if;
+    return wrong;
+end
+$$;
+
+-- Returns the lanes whose messages were deleted, among p_limit lanes after p_start.
+create or replace function "outbox".inbox_sweep_empty_lanes(p_consumer text, p_start uuid, p_limit integer)
+returns uuid[]
+language plpgsql volatile
+as $$
+begin
+    return array(
+        select l.lane
+          from ((select l.lane, l.head from "outbox".inbox_lane l
+                  where l.consumer = p_consumer and l.lane > p_start order by l.lane)
+                union all
+                (select l.lane, l.head from "outbox".inbox_lane l
+                  where l.consumer = p_consumer and l.lane <= p_start order by l.lane)
+                limit p_limit) l
+         where not exists (select from "outbox".inbox_rows(p_consumer, l.lane, l.head, 1)));
 end
 $$;
 
@@ -5788,71 +5853,650 @@ as $$
             where l.consumer = p_consumer and l.trouble = k order by l.trouble_since limit p_limit) l
 $$;
 
--- Repairs what was changed without these functions: a dead letter that an older release or a DELETE
--- removed, or a message that was deferred during the upgrade. It checks 1,000 lanes from a random
--- one on, and writes only for those that are wrong. p_since is the time of the previous call.
-create or replace function "outbox".inbox_sweep(p_consumer text, p_since timestamptz) returns void
+-- A consumer's figures for inbox_queues, from at most 10,000 lanes of each kind. A long lane is
+-- measured by its positions.
+create or replace function "outbox".inbox_figures(p_consumer text, p_from timestamptz)
+returns table (waiting bigint, runnable bigint, oldest_at timestamptz, oldest_runnable_at timestamptz,
+               retrying bigint, near_exhaustion bigint, postponed bigint, unavailable bigint,
+               unavailable_since timestamptz, unavailable_row tid, blocked_keys bigint,
+               failing_since timestamptz, runnable_since timestamptz)
+language sql stable
+as $$
+    select coalesce(sum(x.size), 0)::bigint, coalesce(sum(x.size) filter (where x.trouble is null), 0)::bigint,
+           min(x.oldest), min(x.oldest) filter (where x.trouble is null),
+           count(*) filter (where x.trouble in ('retrying', 'exhausting')),
+           count(*) filter (where x.trouble = 'exhausting'),
+           count(*) filter (where x.trouble = 'postponed'),
+           count(*) filter (where x.trouble = 'unavailable'),
+           min(x.since) filter (where x.trouble = 'unavailable'),
+           (array_agg(x.tid order by x.since) filter (where x.trouble = 'unavailable'))[1],
+           count(*) filter (where x.trouble = 'blocked'),
+           min(x.since) filter (where x.trouble = 'exhausting'),
+           min(x.since) filter (where x.trouble is null)
+      from (select case when r.first = l.head then l.trouble end, l.since, r.tid, r.oldest,
+                   r.size + case when r.rows = 16 then l.tail - r.last else 0 end
+              from "outbox".inbox_sample(p_consumer, p_from, 10000) l,
+                   lateral (select count(*), count(*) filter (where not h.blocked), min(h.position),
+                                   max(h.position), min(h.created_at) filter (where not h.blocked),
+                                   min(h.tid) filter (where h.position = l.head)
+                              from "outbox".inbox_rows(p_consumer, l.lane, l.head, 16) h
+                           ) r (rows, size, first, last, oldest, tid)
+             where r.rows > 0) x (trouble, since, tid, oldest, size)
+$$;
+
+-- File: 16_inbox_queue.sql
+
+-- The operator's side of the queue (consumer/README.md). 16_inbox_lanes.sql explains the settings.
+
+-- The lane that a dead letter's message joins.
+create or replace function "outbox".inbox_letter_lane(p_consumer text, p_id uuid, p_key bytea, p_headers jsonb)
+returns table (lane uuid)
+language sql stable
+as $$
+    select o.lane from "outbox".inbox_open_lane(p_consumer, coalesce(
+        "outbox".inbox_store_lane(p_key, p_headers), left(encode(sha256(p_key), 'hex'), 32)::uuid, p_id), p_key) o
+$$;
+
+-- Moves dead letters into their consumers' queues. An element of p_payloads or p_headers that is not
+-- null replaces the letter's. The outcome of each is one of:
+--
+--   queued   the letter is deleted           applied    the message was, so the letter is deleted
+--   waiting  another copy is in the queue    no_reader  nothing shows that the consumer reads one
+--   no_id    the letter has no message id    missing    there is no such letter
+create or replace function "outbox".inbox_redrive(
+    p_letters bigint[], p_payloads bytea[] default null, p_headers jsonb[] default null
+) returns table (letter bigint, outcome text)
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+set lock_timeout = '10s'
+set timezone = 'UTC'
+as $$
+declare
+    given record;
+    dead record;
+begin
+    if cardinality(p_payloads) <> cardinality(p_letters) or cardinality(p_headers) <> cardinality(p_letters)
+       or exists (select from unnest(p_headers) h
+                   where jsonb_typeof(h) <> 'object'
+                      or jsonb_path_exists(h, 'strict $.* ? (@.type() != "string")', silent => true))
+    then
+        raise exception using errcode = '22023', message = 'invalid payloads or headers',
+            hint = 'pass one element for each letter, and headers as a JSON object whose values are strings';
+    end if;
+    if current_setting('synchronous_commit') = 'off' then
+        perform set_config('synchronous_commit', 'local', true);
+    end if;
+    -- In the order in which inbox_append locks lanes, so that the two cannot deadlock.
+    perform "outbox".inbox_reserve(x.consumer, x.lanes, 0)
+       from (select d.consumer, array_agg(o.lane)
+               from "outbox".inbox_dead d,
+                    lateral "outbox".inbox_letter_lane(d.consumer, d.message_id, d.key, d.headers) o
+              where d.id = any (p_letters) and d.message_id is not null
+              group by d.consumer order by d.consumer) x (consumer, lanes);
+    for given in select * from unnest(p_letters, p_payloads, p_headers) g (id, payload, headers) loop
+        letter := given.id;
+        select d.*, (select o.lane from "outbox".inbox_letter_lane(d.consumer, d.message_id, d.key, d.headers) o)
+               as lane into dead
+          from "outbox".inbox_dead d where d.id = given.id for update;
+        if not found then
+            outcome := 'missing';
+        elsif dead.message_id is null then
+            outcome := 'no_id';
+        elsif not (exists (select from "outbox".inbox_process p where p.consumer = dead.consumer)
+                   or exists (select from "outbox".inbox_fence f where f.consumer = dead.consumer)
+                   or exists (select from "outbox".inbox_final f
+                               where f.consumer = dead.consumer and f.message_id = dead.message_id))
+        then
+            outcome := 'no_reader';
+        else
+            dead.payload := coalesce(given.payload, dead.payload);
+            dead.headers := coalesce(given.headers, dead.headers);
+            outcome := case "outbox".inbox_redrive_add(dead)
+                when "outbox".inbox_verdict('apply') then 'queued'
+                when "outbox".inbox_verdict('duplicate') then 'applied' else 'waiting' end;
+            if outcome <> 'waiting' then
+                delete from "outbox".inbox_dead d where d.id = given.id;
+            end if;
+        end if;
+        if outcome not in ('missing', 'no_id', 'queued') then
+            perform "outbox".inbox_review(dead.consumer, array[dead.lane], false);
+        end if;
+        return next;
+    end loop;
+end
+$$;
+
+-- Adds a dead letter's message to the queue as a new copy, and returns the verdict of inbox_add.
+-- p_dead is a row of inbox_dead with its lane. This runs with the settings of inbox_redrive.
+create or replace function "outbox".inbox_redrive_add(p_dead record) returns text
 language plpgsql volatile
 as $$
 declare
-    lanes_max constant integer := 1000;
-    start constant uuid := gen_random_uuid();
-    ready_from constant timestamptz := "outbox".inbox_ready_from(p_consumer);
-    is_clean constant boolean := "outbox".inbox_is_clean();
-    late_from constant timestamptz :=
-        case when is_clean then '-infinity' else p_since - interval '30 seconds' end;
-    wrong uuid[];
-    missing uuid[];
+    token constant text :=
+        format('%s %s', (extract(epoch from clock_timestamp()) * 1000000)::bigint, p_dead.consumer);
+    headers constant jsonb :=
+        p_dead.headers - 'outbox-blocks-key' || jsonb_build_object('outbox-redrive', token);
+    its_copy constant bytea := substr(sha256(p_dead.payload || convert_to(
+        format(E'\n%s\n%s', headers ->> 'outbox-redelivery', token), 'UTF8')), 1, 16);
+    digits constant text := encode(uuid_send(p_dead.message_id), 'hex');
+    -- A UUID of version 7 starts with its time.
+    enqueued constant timestamptz := least(p_dead.dead_at, case when substr(digits, 13, 1) = '7' then
+        to_timestamp(('x' || left(digits, 12))::bit(48)::bigint / 1000.0) end);
+    envelope constant jsonb := jsonb_build_object(
+        'topic', p_dead.topic, 'content_type', p_dead.content_type,
+        'headers', headers - 'outbox-tombstone', 'raw_headers', null, 'time', enqueued,
+        'tombstone', headers @> '{"outbox-tombstone": "true"}' and p_dead.payload = '');
 begin
-    -- Lanes that were committed after scans had moved past their ready_at.
-    update "outbox".inbox_lane set ready_at = clock_timestamp() where ctid = any (array(
-        select l.ctid from "outbox".inbox_lane l
-         where l.consumer = p_consumer and l.ready_at < ready_from and l.ready_at >= late_from
-         order by l.ready_at limit 10 * lanes_max for update skip locked));
-    -- The newest lease stays for its ready_from.
-    delete from "outbox".inbox_lease where ctid = any (array(
-        select s.ctid from "outbox".inbox_lease s
-         where s.consumer = p_consumer
-           and s.ends_at < (select least(n.ends_at, now()) from "outbox".inbox_lease n
-                             where n.consumer = p_consumer order by n.ends_at desc limit 1)
-           for update skip locked));
-    if not is_clean then
+    return "outbox".inbox_add(
+        p_dead.consumer, uuid_send(p_dead.message_id) || its_copy || uuid_send(p_dead.lane),
+        array[p_dead."partition"], array[p_dead."offset"], array[p_dead.key], array[p_dead.payload],
+        array[convert_to(envelope::text, 'UTF8')], array[(extract(epoch from now()) * 1000)::bigint], null);
+end
+$$;
+
+-- Lets keys continue at once after their dead letters or queued messages were deleted. It takes the
+-- ids of the letters' messages, and the lanes of the deleted rows.
+create or replace function "outbox".inbox_release(
+    p_consumer text, p_message_ids uuid[], p_lanes uuid[] default null
+) returns void
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+as $$
+declare
+    lanes constant uuid[] := array(
+        select r.lane from unnest(p_lanes) r (lane), lateral "outbox".inbox_lane_of(p_consumer, r.lane) l
+        union
+        select q.lane from unnest(p_message_ids) m (id), lateral "outbox".inbox_queued(p_consumer, m.id) q);
+begin
+    if lanes <> '{}' then
+        perform "outbox".inbox_reserve(p_consumer, lanes, 0);
+        perform "outbox".inbox_review(p_consumer, lanes, false);
+    end if;
+end
+$$;
+
+-- The figures of each consumer that has queued messages or a destination (docs/reference/sql.md).
+create or replace function "outbox".inbox_queues()
+returns table (consumer text, waiting bigint, runnable bigint, oldest_at timestamptz,
+               oldest_runnable_at timestamptz, retrying bigint, near_exhaustion bigint, postponed bigint,
+               unavailable bigint, unavailable_since timestamptz, unavailable_reason text,
+               blocked_keys bigint, has_destination boolean, appended_at timestamptz, seen_at timestamptz,
+               failing_since timestamptz, runnable_since timestamptz)
+language sql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+set row_security = off
+as $$
+    with recursive queued (name) as (
+        (select l.consumer from "outbox".inbox_lane l where "outbox".inbox_is_clean() order by l.consumer limit 1)
+        union all
+        select (select l.consumer from "outbox".inbox_lane l where l.consumer > q.name order by l.consumer limit 1)
+          from queued q where q.name is not null)
+    select c.name, g.waiting, g.runnable, g.oldest_at, g.oldest_runnable_at, g.retrying, g.near_exhaustion,
+           g.postponed, g.unavailable, g.unavailable_since,
+           (select d.error from "outbox".inbox_deferred d where d.ctid = g.unavailable_row),
+           g.blocked_keys, f.fences > 0, f.appended_at,
+           (select max(p.seen_at) from "outbox".inbox_process p where p.consumer = c.name),
+           g.failing_since, g.runnable_since
+      from (select n.name, "outbox".inbox_ready_from(n.name)
+              from ((select q.name from queued q where q.name is not null limit 10000)
+                    union
+                    (select distinct p.consumer from "outbox".inbox_process p limit 10000)
+                    union
+                    select f.consumer from "outbox".inbox_fence f) n) c (name, ready_from),
+           lateral "outbox".inbox_figures(c.name, c.ready_from) g,
+           lateral (select count(*), max(f.appended_at) from "outbox".inbox_fence f
+                     where f.consumer = c.name) f (fences, appended_at)
+     where f.fences + g.waiting + g.blocked_keys > 0
+     order by c.name
+$$;
+
+-- File: 16_inbox_queue_append.sql
+
+-- How messages join the queue (consumer/README.md). 16_inbox_lanes.sql explains the settings.
+-- A step has no settings or privileges of its own, and runs with those of its caller.
+
+-- Appends a relay's batch. The outcome is ok with the verdicts of inbox_add, or nothing is appended:
+-- fenced, with the newer epoch, or full, if 10,000 messages can run. An empty batch only asks, and
+-- without an epoch it writes nothing.
+create or replace function "outbox".inbox_append(
+    p_consumer text, p_incarnation text, p_destination text, p_epoch bigint, p_references text,
+    p_offsets bigint[], p_keys bytea[], p_payloads bytea[], p_envelopes bytea[], p_created_ms bigint[],
+    p_expires_ms bigint[], out outcome text, out epoch bigint, out verdicts text
+)
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+set lock_timeout = '2s'
+as $$
+declare
+    runnable_max constant integer := 10000;
+    packed constant bytea := decode(coalesce(p_references, ''), 'hex');
+    messages constant integer := "outbox".inbox_reference_count(packed);
+    -- A batch of this size is worth an update of the destination's row.
+    is_large constant boolean := messages >= 100;
+    is_recent boolean;
+    its_room bigint;
+    scan_from timestamptz;
+begin
+    if (octet_length(p_consumer) between 1 and 63) is not true then
+        raise exception using errcode = '22023', message = 'consumer must be 1 to 63 bytes long';
+    end if;
+    if not "outbox".inbox_references_are_complete(packed)
+       or messages > 0 and (p_epoch is not null and messages = all (array[
+           cardinality(p_offsets), cardinality(p_keys), cardinality(p_payloads), cardinality(p_envelopes),
+           cardinality(p_created_ms), coalesce(cardinality(p_expires_ms), messages)])) is not true
+    then
+        raise exception using errcode = '22023', message = 'invalid batch',
+            hint = 'pass an epoch, and for each message 96 hex digits and one element of each array';
+    end if;
+    verdicts := '';
+    if p_epoch is not null then
+        perform "outbox".inbox_limit_idle();
+        if current_setting('synchronous_commit') = 'off' then
+            perform set_config('synchronous_commit', 'local', true);
+        end if;
+        -- This locks the row in any case, so an older epoch cannot commit after a newer one.
+        insert into "outbox".inbox_fence as f values (p_consumer, p_incarnation, p_destination, p_epoch)
+            on conflict on constraint inbox_fence_pkey do update set epoch = p_epoch where f.epoch < p_epoch;
+        select f.epoch, f.room, f.appended_at between now() - interval '1 second' and now()
+          into epoch, its_room, is_recent from "outbox".inbox_fence f
+         where f.consumer = p_consumer and f.incarnation = p_incarnation and f.destination = p_destination;
+    end if;
+    if epoch > p_epoch then
+        outcome := 'fenced';
         return;
     end if;
-    with recursive walk (lane, wrapped, n) as (
-        select start, false, 0
-        union all
-        select x.lane, w.wrapped or x.lane <= w.lane, w.n + 1
-          from walk w, lateral (select coalesce(
-                   (select d.lane from "outbox".inbox_deferred d
-                     where d.consumer = p_consumer and d.lane > w.lane order by d.lane limit 1),
-                   (select d.lane from "outbox".inbox_deferred d
-                     where d.consumer = p_consumer order by d.lane limit 1)) offset 0) x (lane)
-         where w.n < lanes_max and x.lane is not null
-           and not (w.wrapped and (x.lane > start or x.lane <= w.lane)))
-    select array_agg(w.lane), array_agg(w.lane) filter (where l.head is null) into wrong, missing
-      from walk w
-      left join lateral "outbox".inbox_lane_of(p_consumer, w.lane) l on true,
-           lateral "outbox".inbox_rows(p_consumer, w.lane, l.head, 1) h
-     where w.n > 0
-       and (l.head is null or l.ready_at is null and case
-                when h.blocked then not exists (select from "outbox".inbox_blocker(p_consumer, h.message_id))
-                else h.due_at is null end);
-    if missing is not null then
-        perform "outbox".inbox_reserve(p_consumer, missing, 0);
+    -- Counting costs as much as a large batch, so these use up the room that the last count found.
+    if (is_large and is_recent and its_room > 0) is not true then
+        scan_from := "outbox".inbox_ready_from(p_consumer);
+        select runnable_max - coalesce(sum(r.size), 0) into its_room
+          from (select l.tail - l.head + 1 from "outbox".inbox_ready(p_consumer, scan_from) l
+                 where l.trouble is null limit runnable_max) r (size);
     end if;
-    -- Lanes whose messages were deleted.
-    wrong := wrong || array(
-        select l.lane
-          from ((select l.lane, l.head from "outbox".inbox_lane l
-                  where l.consumer = p_consumer and l.lane > start order by l.lane)
-                union all
-                (select l.lane, l.head from "outbox".inbox_lane l
-                  where l.consumer = p_consumer and l.lane <= start order by l.lane)
-                limit lanes_max) l
-         where not exists (select from "outbox".inbox_rows(p_consumer, l.lane, l.head, 1)));
-    if wrong <> '{}' then
-        perform "outbox".inbox_review(p_consumer, wrong, false);
+    outcome := case when its_room > 0 then 'ok' else 'full' end;
+    if outcome = 'ok' and messages > 0 then
+        verdicts := "outbox".inbox_add(p_consumer, packed, null, p_offsets, p_keys, p_payloads,
+                                       p_envelopes, p_created_ms, p_expires_ms);
+        if is_large or is_recent is not true then
+            update "outbox".inbox_fence f set appended_at = clock_timestamp(), room = its_room - messages
+             where f.consumer = p_consumer and f.incarnation = p_incarnation and f.destination = p_destination;
+        end if;
+    end if;
+end
+$$;
+
+-- Adds messages to the queue in order, and returns the letter of a verdict for each:
+--
+--   apply    it was added                  duplicate      it was applied before
+--   waiting  it was in the queue already   dead_lettered  this copy was dead-lettered
+--
+-- A message whose dead letter blocks its key takes over that letter's row. The rows belong to no
+-- login. Each step takes the whole batch, as arrays with one element for each message.
+create or replace function "outbox".inbox_add(
+    p_consumer text, p_references bytea, p_partitions integer[], p_offsets bigint[], p_keys bytea[],
+    p_payloads bytea[], p_envelopes bytea[], p_created_ms bigint[], p_expires_ms bigint[]
+) returns text
+language plpgsql volatile
+as $$
+declare
+    messages constant integer := "outbox".inbox_reference_count(p_references);
+    ids uuid[];
+    copies uuid[];
+    lanes uuid[];
+    verdicts text[];
+    positions bigint[] := array_fill(0::bigint, array[messages]);
+    step record;
+begin
+    for n in 1..messages loop
+        ids[n] := "outbox".inbox_reference_id(p_references, n);
+        copies[n] := "outbox".inbox_reference_copy(p_references, n);
+        lanes[n] := "outbox".inbox_reference_lane(p_references, n);
+    end loop;
+    step := "outbox".inbox_add_classify(p_consumer, ids, copies, p_keys, lanes);
+    lanes := step.p_lanes;
+    verdicts := step.verdicts;
+    if "outbox".inbox_verdict('unblock') = any (verdicts) then
+        step := "outbox".inbox_add_unblock(p_consumer, ids, copies, lanes, p_partitions, p_offsets,
+                                           p_keys, p_payloads, p_envelopes, verdicts, positions);
+        verdicts := step.p_verdicts;
+        positions := step.p_positions;
+    end if;
+    if "outbox".inbox_verdict('apply') = any (verdicts) then
+        step := "outbox".inbox_add_insert(p_consumer, ids, copies, lanes, p_partitions, p_offsets, p_keys,
+                                          p_payloads, p_envelopes, p_created_ms, verdicts, positions);
+        verdicts := step.p_verdicts;
+        positions := step.p_positions;
+    end if;
+    if array_remove(p_expires_ms, null) <> '{}' then
+        perform "outbox".inbox_add_expiries(p_consumer, copies, lanes, p_expires_ms, verdicts, positions);
+    end if;
+    return replace(array_to_string(verdicts, ''),
+                   "outbox".inbox_verdict('unblock'), "outbox".inbox_verdict('apply'));
+end
+$$;
+
+-- Returns the lane that each message joins, and its verdict. That is unblock for a message whose dead
+-- letter blocks its key. It locks and writes nothing.
+create or replace function "outbox".inbox_add_classify(
+    p_consumer text, p_ids uuid[], p_copies uuid[], p_keys bytea[], inout p_lanes uuid[],
+    out verdicts text[]
+)
+language plpgsql volatile
+as $$
+declare
+    known record;
+    n integer;
+begin
+    verdicts := array_fill("outbox".inbox_verdict('apply'), array[coalesce(cardinality(p_ids), 0)]);
+    for known in
+        select m.n::integer, o.lane from unnest(p_lanes, p_keys) with ordinality m (lane, key, n),
+               lateral "outbox".inbox_open_lane(p_consumer, m.lane, m.key) o
+         where o.lane <> m.lane
+    loop
+        p_lanes[known.n] := known.lane;
+    end loop;
+    -- Ids usually grow with time, and one above every known id needs no lookup. The queue is read
+    -- last, because its dead index entries are all below the other two.
+    for known in
+        with finished (newest) as materialized (
+            select greatest((select i.message_id from "outbox".inbox i
+                              where i.consumer = p_consumer order by i.message_id desc limit 1),
+                            (select f.message_id from "outbox".inbox_final f
+                              where f.consumer = p_consumer order by f.message_id desc limit 1),
+                            '00000000-0000-0000-0000-000000000000'))
+        select m.n::integer, q.lane, case
+                   when exists (select from "outbox".inbox_applied(p_consumer, m.id))
+                   then "outbox".inbox_verdict('duplicate')
+                   when (select true from "outbox".inbox_final f
+                          where f.consumer = p_consumer and f.message_id = m.id and f.copy = m.copy)
+                   then "outbox".inbox_verdict('dead_lettered')
+                   when q.blocked then "outbox".inbox_verdict('unblock')
+                   when not q.blocked then "outbox".inbox_verdict('waiting')
+                   else "outbox".inbox_verdict('apply') end as verdict
+          from unnest(p_ids, p_copies) with ordinality m (id, copy, n)
+          left join lateral "outbox".inbox_queued(p_consumer, m.id) q on true
+         where m.id <= (select coalesce((select d.message_id from "outbox".inbox_deferred d
+                                          where d.consumer = p_consumer and d.message_id > x.newest
+                                          order by d.message_id desc limit 1), x.newest) from finished x)
+    loop
+        verdicts[known.n] := known.verdict;
+        p_lanes[known.n] := coalesce(known.lane, p_lanes[known.n]);
+    end loop;
+    -- A message that the batch contains twice is added once.
+    if exists (select from unnest(p_ids) id group by id having count(*) > 1) then
+        for n in select r.n from (select m.n, row_number() over (partition by m.id, m.verdict order by m.n)
+                                    from unnest(p_ids, verdicts) with ordinality m (id, verdict, n)
+                                   where m.verdict in ("outbox".inbox_verdict('apply'),
+                                                       "outbox".inbox_verdict('unblock'))) r (n, nth)
+                  where r.nth > 1
+        loop
+            verdicts[n] := "outbox".inbox_verdict('waiting');
+        end loop;
+    end if;
+end
+$$;
+
+-- Stores each message with the verdict unblock in the row of its dead letter, and sets its position.
+-- Its verdict changes if that row has changed since inbox_add_classify.
+create or replace function "outbox".inbox_add_unblock(
+    p_consumer text, p_ids uuid[], p_copies uuid[], p_lanes uuid[], p_partitions integer[],
+    p_offsets bigint[], p_keys bytea[], p_payloads bytea[], p_envelopes bytea[],
+    inout p_verdicts text[], inout p_positions bigint[]
+)
+language plpgsql volatile
+as $$
+declare
+    added constant integer[] := array_positions(p_verdicts, "outbox".inbox_verdict('apply'));
+    replacing constant integer[] := array_positions(p_verdicts, "outbox".inbox_verdict('unblock'));
+    changed_lanes constant uuid[] := array(select p_lanes[i] from unnest(added || replacing) i);
+    its_position bigint;
+    n integer;
+begin
+    -- All at once, because lanes are locked in order.
+    perform "outbox".inbox_reserve(p_consumer, changed_lanes, 0);
+    foreach n in array replacing loop
+        update "outbox".inbox_deferred d
+           set copy = p_copies[n], "partition" = coalesce(p_partitions[n], 0), "offset" = p_offsets[n],
+               key = p_keys[n], payload = coalesce(p_payloads[n], ''), envelope = p_envelopes[n],
+               attempts = 0, crashes = 0, alone = false, blocked = false, due_at = null, login = ''
+         where d.consumer = p_consumer and d.message_id = p_ids[n] and d.lane = p_lanes[n] and d.blocked
+        returning d.position into its_position;
+        if found then
+            p_positions[n] := its_position;
+        elsif exists (select from "outbox".inbox_queued(p_consumer, p_ids[n])) then
+            p_verdicts[n] := "outbox".inbox_verdict('waiting');
+        else
+            -- The dead letter was deleted meanwhile.
+            p_verdicts[n] := "outbox".inbox_verdict('apply');
+        end if;
+    end loop;
+    perform "outbox".inbox_review(p_consumer, changed_lanes, false);
+end
+$$;
+
+-- Inserts each message with the verdict apply at the end of its lane, and sets its position. Its
+-- verdict becomes waiting if another transaction has added it first.
+create or replace function "outbox".inbox_add_insert(
+    p_consumer text, p_ids uuid[], p_copies uuid[], p_lanes uuid[], p_partitions integer[],
+    p_offsets bigint[], p_keys bytea[], p_payloads bytea[], p_envelopes bytea[], p_created_ms bigint[],
+    inout p_verdicts text[], inout p_positions bigint[]
+)
+language plpgsql volatile
+as $$
+declare
+    added constant integer[] := array_positions(p_verdicts, "outbox".inbox_verdict('apply'));
+    reserved bigint[];
+    violated text;
+    n integer;
+begin
+    reserved := "outbox".inbox_reserve(p_consumer, array(select p_lanes[i] from unnest(added) i), 1);
+    for i in 1..cardinality(added) loop
+        p_positions[added[i]] := reserved[i];
+    end loop;
+    -- ON CONFLICT would cost every message a tenth more.
+    loop
+        begin
+            insert into "outbox".inbox_deferred
+            select p_consumer, m.lane, m.pos, m.id, m.copy, coalesce(m.part, 0), m.off, m.key,
+                   coalesce(m.payload, ''), m.envelope,
+                   to_timestamp(greatest(0, least(m.created_ms, 2e14::bigint))::float8 / 1000),
+                   0, 0, false, false, null, null, ''
+              from unnest(p_verdicts, p_lanes, p_positions, p_ids, p_copies, p_partitions, p_offsets,
+                          p_keys, p_payloads, p_envelopes, p_created_ms)
+                   m (verdict, lane, pos, id, copy, part, off, key, payload, envelope, created_ms)
+             where m.verdict = "outbox".inbox_verdict('apply');
+            exit;
+        exception when unique_violation then
+            get stacked diagnostics violated = constraint_name;
+            if violated <> 'inbox_deferred_message'
+               or current_setting('transaction_isolation') <> 'read committed'
+            then
+                raise;
+            end if;
+            -- Another transaction added some of them while this one waited for their lanes.
+            foreach n in array added loop
+                if exists (select from "outbox".inbox_queued(p_consumer, p_ids[n])) then
+                    p_verdicts[n] := "outbox".inbox_verdict('waiting');
+                end if;
+            end loop;
+        end;
+    end loop;
+end
+$$;
+
+-- Records when the added messages expire.
+create or replace function "outbox".inbox_add_expiries(
+    p_consumer text, p_copies uuid[], p_lanes uuid[], p_expires_ms bigint[], p_verdicts text[],
+    p_positions bigint[]
+) returns void
+language plpgsql volatile
+as $$
+begin
+    insert into "outbox".inbox_expiry
+    select p_consumer, m.lane, m.pos, m.copy,
+           to_timestamp(greatest(0, least(m.expires_ms, 2e14::bigint))::float8 / 1000)
+      from unnest(p_verdicts, p_lanes, p_positions, p_copies, p_expires_ms)
+           m (verdict, lane, pos, copy, expires_ms)
+     where m.verdict in ("outbox".inbox_verdict('apply'), "outbox".inbox_verdict('unblock'))
+       and m.expires_ms is not null
+        on conflict on constraint inbox_expiry_pkey do update
+       set copy = excluded.copy, expires_at = excluded.expires_at;
+end
+$$;
+
+-- File: 16_inbox_queue_fetch.sql
+
+-- How runtimes fetch from the queue (consumer/README.md). 16_inbox_lanes.sql explains the settings.
+-- A step has no settings or privileges of its own, and runs with those of its caller.
+
+-- Renews the leases of the lanes in p_held, releases the run's other lanes, and returns up to
+-- p_max_rows messages of further lanes, which it leases for 5 s. An idle call writes nothing.
+create or replace function "outbox".inbox_fetch(p_consumer text, p_run uuid, p_held text, p_max_rows integer)
+returns table (reference text, attempts integer, alone boolean, "partition" integer, "offset" bigint,
+               key bytea, payload bytea, envelope bytea)
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+set lock_timeout = '2s'
+as $$
+declare
+    registered constant boolean := "outbox".inbox_authorize(p_consumer);
+    packed constant bytea := decode(coalesce(p_held, ''), 'hex');
+    moment constant timestamptz := clock_timestamp();
+    scan_from constant timestamptz := "outbox".inbox_ready_from(p_consumer);
+    held uuid[] := '{}';
+    own record;
+    finished uuid[] := '{}';
+    tids tid[] := '{}';
+    taken uuid[] := '{}';
+begin
+    if (p_run is not null and p_max_rows >= 0 and length(packed) % 16 = 0) is not true then
+        raise exception using errcode = '22023', message = 'invalid run, lanes or number of rows',
+            hint = 'pass the run''s id, 32 hex digits for each lane, and 0 or more rows';
+    end if;
+    for n in 1..length(packed) / 16 loop
+        held[n] := "outbox".inbox_held_lane(packed, n);
+    end loop;
+    select s.ends_at, s.lanes into own from "outbox".inbox_lease s
+     where s.consumer = p_consumer and s.ends_at >= moment and s.run = p_run
+     order by s.ends_at desc limit 1;
+    if own.lanes <> '{}' then
+        finished := array(select unnest(own.lanes) except select unnest(held));
+    end if;
+    if finished <> '{}' then
+        perform "outbox".inbox_review(p_consumer, finished, true);
+    end if;
+    if p_max_rows > 0 then
+        select t.tids, t.lanes into tids, taken
+          from "outbox".inbox_take(p_consumer, registered, p_run, held, scan_from, least(p_max_rows, 4096)) t;
+    end if;
+    if taken <> '{}' or finished <> '{}' or held <> '{}'
+       and (cardinality(own.lanes) = cardinality(held) and own.ends_at > moment + interval '4.5 seconds') is not true
+    then
+        with replaced as (
+            delete from "outbox".inbox_lease s
+             where s.consumer = p_consumer and s.ends_at = own.ends_at and s.run = p_run)
+        insert into "outbox".inbox_lease
+        values (p_consumer, clock_timestamp() + interval '5 seconds', p_run, held || taken,
+                least(moment - interval '3 seconds',
+                      (select l.ready_at from "outbox".inbox_ready(p_consumer, scan_from) l limit 1)));
+    end if;
+    if pg_current_xact_id_if_assigned() is not null then
+        -- A crash of the database may undo all of this.
+        perform set_config('synchronous_commit', 'off', true), "outbox".inbox_limit_idle();
+        return query select * from "outbox".inbox_jobs(tids);
+    end if;
+end
+$$;
+
+-- inbox_fetch for runtimes that lease nothing: at most 256 messages. The lanes that it returns go to
+-- the back of the line, so that busy lanes do not starve the others.
+create or replace function "outbox".inbox_due(p_consumer text)
+returns table (reference text, attempts integer, alone boolean, "partition" integer, "offset" bigint,
+               key bytea, payload bytea, envelope bytea)
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+as $$
+declare
+    taken constant record := "outbox".inbox_take(p_consumer, "outbox".inbox_authorize(p_consumer), null, '{}',
+                                                 "outbox".inbox_ready_from(p_consumer), 256);
+begin
+    if taken.lanes <> '{}' then
+        perform "outbox".inbox_review(p_consumer, taken.lanes, true), "outbox".inbox_limit_idle();
+        return query select * from "outbox".inbox_jobs(taken.tids);
+    end if;
+end
+$$;
+
+-- Picks up to p_rows messages and about 16 MiB from the lanes that are not p_held or leased by
+-- another run. Retries get half of that first, and whatever the other lanes leave.
+create or replace function "outbox".inbox_take(
+    p_consumer text, p_registered boolean, p_run uuid, p_held uuid[], p_from timestamptz, p_rows integer,
+    out tids tid[], out lanes uuid[]
+)
+language plpgsql volatile
+as $$
+declare
+    moment constant timestamptz := clock_timestamp();
+    busy uuid[] := p_held || array(select s.lane from "outbox".inbox_leased(p_consumer, p_run, moment) s);
+    room_bytes bigint := 16777216;
+    room integer;
+    ready integer;
+    has_retries boolean;
+    part record;
+begin
+    select '{}'::tid[], '{}'::uuid[],
+           (select count(*) from (select from "outbox".inbox_ready(p_consumer, p_from) l
+                                   where l.lane not in (select unnest(busy)) limit p_rows / 64 + 1) r),
+           (select true from "outbox".inbox_deferred d
+             where d.consumer = p_consumer and d.due_at <= moment order by d.due_at limit 1)
+      into tids, lanes, ready, has_retries;
+    for pass in 1..3 loop
+        room := case pass when 1 then p_rows / 2 else p_rows - cardinality(tids) end;
+        continue when (room > 0 and case pass when 1 then has_retries and ready > 0
+                                              when 2 then ready > 0 else has_retries end) is not true;
+        -- Even a single lane leaves half of the room, so that a slow key does not fill a process.
+        part := "outbox".inbox_pick(p_consumer, p_registered, pass <> 2, busy || lanes, p_from, room,
+                                    greatest(64, room / (ready + 1)),
+                                    case pass when 1 then room_bytes / 2 else room_bytes end);
+        tids := tids || part.tids;
+        lanes := lanes || part.lanes;
+        room_bytes := room_bytes - part.bytes;
+    end loop;
+    -- Another process may have committed its lease, and so unlocked its lanes, during the scan.
+    if tids <> '{}' then
+        select coalesce(array_agg(t.tid order by t.n), '{}'), coalesce(array_agg(distinct t.lane), '{}')
+          into tids, lanes
+          from unnest(tids, lanes) with ordinality t (tid, lane, n)
+         where t.lane not in (select s.lane from "outbox".inbox_leased(p_consumer, p_run, moment) s);
     end if;
 end
 $$;
@@ -5860,6 +6504,8 @@ $$;
 -- Picks messages that can run, lane by lane, from the lanes that are not p_busy. With p_retries these
 -- are first messages whose due_at has passed. Otherwise they are up to p_lane_rows of each ready lane.
 -- It returns each one's row and lane, and locks the lanes.
+--
+-- The loop calls no step, because every message of a queue with expiries passes all of its checks.
 create or replace function "outbox".inbox_pick(
     p_consumer text, p_registered boolean, p_retries boolean, p_busy uuid[], p_from timestamptz,
     p_rows integer, p_lane_rows integer, p_bytes bigint,
@@ -5882,28 +6528,9 @@ declare
 begin
     select '{}', '{}', 0 into tids, lanes, bytes;
     if p_retries then
-        open candidates for
-            select d.lane, h.*, h.position <> d.position as follows, d.ctid as due_tid
-              from (select d.ctid, d.lane, d.position from "outbox".inbox_deferred d
-                     where d.consumer = p_consumer and d.due_at <= moment
-                       and d.lane not in (select unnest(p_busy))
-                       and (p_registered or d.login in ('', session_user) or "outbox".inbox_may_read(d.login))
-                     order by d.due_at offset 0) d,
-                   lateral (select l.head from "outbox".inbox_lane l
-                             where l.consumer = p_consumer and l.lane = d.lane
-                             limit 1 for update skip locked) l,
-                   lateral "outbox".inbox_rows(p_consumer, d.lane, l.head, 1) h;
+        candidates := "outbox".inbox_pick_retries(p_consumer, p_registered, p_busy, moment);
     else
-        open candidates for
-            select l.lane, h.*, false as follows, null::tid as due_tid
-              from (select l.lane, l.head from "outbox".inbox_lane l
-                     where l.consumer = p_consumer and l.ready_at >= p_from
-                       and l.lane not in (select unnest(p_busy))
-                       and (p_registered or coalesce(
-                           (select h.login in ('', session_user) or "outbox".inbox_may_read(h.login)
-                              from "outbox".inbox_rows(p_consumer, l.lane, l.head, 1) h), true))
-                     order by l.ready_at for update skip locked) l
-              left join lateral "outbox".inbox_rows(p_consumer, l.lane, l.head, p_lane_rows) h on true;
+        candidates := "outbox".inbox_pick_ready(p_consumer, p_registered, p_busy, p_from, p_lane_rows);
     end if;
     while picked < p_rows and bytes < p_bytes and misses < 4096 loop
         fetch candidates into one;
@@ -5979,48 +6606,51 @@ begin
 end
 $$;
 
--- Picks up to p_rows messages and about 16 MiB from the lanes that are not p_held or leased by
--- another run. Retries get half of that first, and whatever the other lanes leave.
-create or replace function "outbox".inbox_take(
-    p_consumer text, p_registered boolean, p_run uuid, p_held uuid[], p_from timestamptz, p_rows integer,
-    out tids tid[], out lanes uuid[]
-)
+-- Opens a cursor over the first message of each lane with a retry that is due, the earliest first.
+-- `follows` is true if the retry is not that first message. Reading a row locks its lane.
+create or replace function "outbox".inbox_pick_retries(
+    p_consumer text, p_registered boolean, p_busy uuid[], p_now timestamptz
+) returns refcursor
 language plpgsql volatile
 as $$
 declare
-    moment constant timestamptz := clock_timestamp();
-    busy uuid[] := p_held || array(select s.lane from "outbox".inbox_leased(p_consumer, p_run, moment) s);
-    room_bytes bigint := 16777216;
-    room integer;
-    ready integer;
-    has_retries boolean;
-    part record;
+    candidates refcursor;
 begin
-    select '{}'::tid[], '{}'::uuid[],
-           (select count(*) from (select from "outbox".inbox_ready(p_consumer, p_from) l
-                                   where l.lane not in (select unnest(busy)) limit p_rows / 64 + 1) r),
-           (select true from "outbox".inbox_deferred d
-             where d.consumer = p_consumer and d.due_at <= moment order by d.due_at limit 1)
-      into tids, lanes, ready, has_retries;
-    for pass in 1..3 loop
-        room := case pass when 1 then p_rows / 2 else p_rows - cardinality(tids) end;
-        continue when (room > 0 and case pass when 1 then has_retries and ready > 0
-                                              when 2 then ready > 0 else has_retries end) is not true;
-        -- Even a single lane leaves half of the room, so that a slow key does not fill a process.
-        part := "outbox".inbox_pick(p_consumer, p_registered, pass <> 2, busy || lanes, p_from, room,
-                                    greatest(64, room / (ready + 1)),
-                                    case pass when 1 then room_bytes / 2 else room_bytes end);
-        tids := tids || part.tids;
-        lanes := lanes || part.lanes;
-        room_bytes := room_bytes - part.bytes;
-    end loop;
-    -- Another process may have committed its lease, and so unlocked its lanes, during the scan.
-    if tids <> '{}' then
-        select coalesce(array_agg(t.tid order by t.n), '{}'), coalesce(array_agg(distinct t.lane), '{}')
-          into tids, lanes
-          from unnest(tids, lanes) with ordinality t (tid, lane, n)
-         where t.lane not in (select s.lane from "outbox".inbox_leased(p_consumer, p_run, moment) s);
-    end if;
+    open candidates for
+        select d.lane, h.*, h.position <> d.position as follows, d.ctid as due_tid
+          from (select d.ctid, d.lane, d.position from "outbox".inbox_deferred d
+                 where d.consumer = p_consumer and d.due_at <= p_now
+                   and d.lane not in (select unnest(p_busy))
+                   and (p_registered or d.login in ('', session_user) or "outbox".inbox_may_read(d.login))
+                 order by d.due_at offset 0) d,
+               lateral (select l.head from "outbox".inbox_lane l
+                         where l.consumer = p_consumer and l.lane = d.lane
+                         limit 1 for update skip locked) l,
+               lateral "outbox".inbox_rows(p_consumer, d.lane, l.head, 1) h;
+    return candidates;
+end
+$$;
+
+-- Opens a cursor with the same columns over the messages of the ready lanes, the longest wait first.
+create or replace function "outbox".inbox_pick_ready(
+    p_consumer text, p_registered boolean, p_busy uuid[], p_from timestamptz, p_lane_rows integer
+) returns refcursor
+language plpgsql volatile
+as $$
+declare
+    candidates refcursor;
+begin
+    open candidates for
+        select l.lane, h.*, false as follows, null::tid as due_tid
+          from (select l.lane, l.head from "outbox".inbox_lane l
+                 where l.consumer = p_consumer and l.ready_at >= p_from
+                   and l.lane not in (select unnest(p_busy))
+                   and (p_registered or coalesce(
+                       (select h.login in ('', session_user) or "outbox".inbox_may_read(h.login)
+                          from "outbox".inbox_rows(p_consumer, l.lane, l.head, 1) h), true))
+                 order by l.ready_at for update skip locked) l
+          left join lateral "outbox".inbox_rows(p_consumer, l.lane, l.head, p_lane_rows) h on true;
+    return candidates;
 end
 $$;
 
@@ -6036,522 +6666,13 @@ as $$
              from "outbox".inbox_deferred d where d.ctid = t.tid offset 0) d
 $$;
 
--- A consumer's figures for inbox_queues, from at most 10,000 lanes of each kind. A long lane is
--- measured by its positions.
-create or replace function "outbox".inbox_figures(p_consumer text, p_from timestamptz)
-returns table (waiting bigint, runnable bigint, oldest_at timestamptz, oldest_runnable_at timestamptz,
-               retrying bigint, near_exhaustion bigint, postponed bigint, unavailable bigint,
-               unavailable_since timestamptz, unavailable_row tid, blocked_keys bigint,
-               failing_since timestamptz, runnable_since timestamptz)
-language sql stable
-as $$
-    select coalesce(sum(x.size), 0)::bigint, coalesce(sum(x.size) filter (where x.trouble is null), 0)::bigint,
-           min(x.oldest), min(x.oldest) filter (where x.trouble is null),
-           count(*) filter (where x.trouble in ('retrying', 'exhausting')),
-           count(*) filter (where x.trouble = 'exhausting'),
-           count(*) filter (where x.trouble = 'postponed'),
-           count(*) filter (where x.trouble = 'unavailable'),
-           min(x.since) filter (where x.trouble = 'unavailable'),
-           (array_agg(x.tid order by x.since) filter (where x.trouble = 'unavailable'))[1],
-           count(*) filter (where x.trouble = 'blocked'),
-           min(x.since) filter (where x.trouble = 'exhausting'),
-           min(x.since) filter (where x.trouble is null)
-      from (select case when r.first = l.head then l.trouble end, l.since, r.tid, r.oldest,
-                   r.size + case when r.rows = 16 then l.tail - r.last else 0 end
-              from "outbox".inbox_sample(p_consumer, p_from, 10000) l,
-                   lateral (select count(*), count(*) filter (where not h.blocked), min(h.position),
-                                   max(h.position), min(h.created_at) filter (where not h.blocked),
-                                   min(h.tid) filter (where h.position = l.head)
-                              from "outbox".inbox_rows(p_consumer, l.lane, l.head, 16) h
-                           ) r (rows, size, first, last, oldest, tid)
-             where r.rows > 0) x (trouble, since, tid, oldest, size)
-$$;
-
--- File: 16_inbox_queue.sql
-
--- The consumer's queue (docs/internals/consumers.md): runtimes fetch from it, destinations append to
--- it, and operators redrive into it. 16_inbox_lanes.sql explains the planner settings.
-
--- Renews the leases of the lanes in p_held, releases the run's other lanes, and returns up to
--- p_max_rows messages of further lanes, which it leases for 5 s. An idle call writes nothing.
-create or replace function "outbox".inbox_fetch(p_consumer text, p_run uuid, p_held text, p_max_rows integer)
-returns table (reference text, attempts integer, alone boolean, "partition" integer, "offset" bigint,
-               key bytea, payload bytea, envelope bytea)
-language plpgsql volatile security definer
-set search_path = pg_catalog, pg_temp
-set enable_seqscan = off
-set enable_bitmapscan = off
-set enable_sort = off
-set jit = off
-set plan_cache_mode = force_generic_plan
-set lock_timeout = '2s'
-as $$
-declare
-    registered constant boolean := "outbox".inbox_authorize(p_consumer);
-    packed constant bytea := decode(coalesce(p_held, ''), 'hex');
-    moment constant timestamptz := clock_timestamp();
-    scan_from constant timestamptz := "outbox".inbox_ready_from(p_consumer);
-    held uuid[] := '{}';
-    own record;
-    finished uuid[] := '{}';
-    tids tid[] := '{}';
-    taken uuid[] := '{}';
-begin
-    if (p_run is not null and p_max_rows >= 0 and length(packed) % 16 = 0) is not true then
-        raise exception using errcode = '22023', message = 'invalid run, lanes or number of rows',
-            hint = 'pass the run''s id, 32 hex digits for each lane, and 0 or more rows';
-    end if;
-    for n in 1..length(packed) / 16 loop
-        held[n] := encode(substr(packed, n * 16 - 15, 16), 'hex');
-    end loop;
-    select s.ends_at, s.lanes into own from "outbox".inbox_lease s
-     where s.consumer = p_consumer and s.ends_at >= moment and s.run = p_run
-     order by s.ends_at desc limit 1;
-    if own.lanes <> '{}' then
-        finished := array(select unnest(own.lanes) except select unnest(held));
-    end if;
-    if finished <> '{}' then
-        perform "outbox".inbox_review(p_consumer, finished, true);
-    end if;
-    if p_max_rows > 0 then
-        select t.tids, t.lanes into tids, taken
-          from "outbox".inbox_take(p_consumer, registered, p_run, held, scan_from, least(p_max_rows, 4096)) t;
-    end if;
-    if taken <> '{}' or finished <> '{}' or held <> '{}'
-       and (cardinality(own.lanes) = cardinality(held) and own.ends_at > moment + interval '4.5 seconds') is not true
-    then
-        with replaced as (
-            delete from "outbox".inbox_lease s
-             where s.consumer = p_consumer and s.ends_at = own.ends_at and s.run = p_run)
-        insert into "outbox".inbox_lease
-        values (p_consumer, clock_timestamp() + interval '5 seconds', p_run, held || taken,
-                least(moment - interval '3 seconds',
-                      (select l.ready_at from "outbox".inbox_ready(p_consumer, scan_from) l limit 1)));
-    end if;
-    if pg_current_xact_id_if_assigned() is not null then
-        -- A crash of the database may undo all of this.
-        perform set_config('synchronous_commit', 'off', true), "outbox".inbox_limit_idle();
-        return query select * from "outbox".inbox_jobs(tids);
-    end if;
-end
-$$;
-
--- inbox_fetch for runtimes that lease nothing: at most 256 messages. The lanes that it returns go to
--- the back of the line, so that busy lanes do not starve the others.
-create or replace function "outbox".inbox_due(p_consumer text)
-returns table (reference text, attempts integer, alone boolean, "partition" integer, "offset" bigint,
-               key bytea, payload bytea, envelope bytea)
-language plpgsql volatile security definer
-set search_path = pg_catalog, pg_temp
-set enable_seqscan = off
-set enable_bitmapscan = off
-set enable_sort = off
-set jit = off
-set plan_cache_mode = force_generic_plan
-as $$
-declare
-    taken constant record := "outbox".inbox_take(p_consumer, "outbox".inbox_authorize(p_consumer), null, '{}',
-                                                 "outbox".inbox_ready_from(p_consumer), 256);
-begin
-    if taken.lanes <> '{}' then
-        perform "outbox".inbox_review(p_consumer, taken.lanes, true), "outbox".inbox_limit_idle();
-        return query select * from "outbox".inbox_jobs(taken.tids);
-    end if;
-end
-$$;
-
--- Adds messages to the queue in order, and returns a letter for each:
---
---   a  added                                 d  it is applied
---   f  this copy was dead-lettered           w  it already waits
---
--- A message whose dead letter blocks its key takes that letter's place. The rows belong to no login.
-create or replace function "outbox".inbox_add(
-    p_consumer text, p_references bytea, p_partitions integer[], p_offsets bigint[], p_keys bytea[],
-    p_payloads bytea[], p_envelopes bytea[], p_created_ms bigint[], p_expires_ms bigint[]
-) returns text
-language plpgsql volatile
-as $$
-declare
-    messages constant integer := length(p_references) / 48;
-    ids uuid[];
-    copies uuid[];
-    lanes uuid[];
-    -- The result's letters, and b for a message that replaces a blocking letter.
-    verdicts text[] := array_fill('a'::text, array[messages]);
-    known record;
-    -- The position of each message that is added.
-    places bigint[];
-    reserved bigint[];
-    added integer[];
-    replacing integer[];
-    violated text;
-    n integer;
-begin
-    for i in 1..messages loop
-        ids[i] := encode(substr(p_references, i * 48 - 47, 16), 'hex');
-        copies[i] := encode(substr(p_references, i * 48 - 31, 16), 'hex');
-        lanes[i] := encode(substr(p_references, i * 48 - 15, 16), 'hex');
-    end loop;
-    for known in
-        select m.n::integer, o.lane from unnest(lanes, p_keys) with ordinality m (lane, key, n),
-               lateral "outbox".inbox_open_lane(p_consumer, m.lane, m.key) o
-         where o.lane <> m.lane
-    loop
-        lanes[known.n] := known.lane;
-    end loop;
-    -- Ids usually grow with time, and one above every known id needs no lookup. The queue is read
-    -- last, because its dead index entries are all below the other two.
-    for known in
-        with finished (newest) as materialized (
-            select greatest((select i.message_id from "outbox".inbox i
-                              where i.consumer = p_consumer order by i.message_id desc limit 1),
-                            (select f.message_id from "outbox".inbox_final f
-                              where f.consumer = p_consumer order by f.message_id desc limit 1),
-                            '00000000-0000-0000-0000-000000000000'))
-        select m.n::integer, q.lane, case
-                   when exists (select from "outbox".inbox_applied(p_consumer, m.id)) then 'd'
-                   when (select true from "outbox".inbox_final f
-                          where f.consumer = p_consumer and f.message_id = m.id and f.copy = m.copy) then 'f'
-                   when q.blocked then 'b' when not q.blocked then 'w' else 'a' end as verdict
-          from unnest(ids, copies) with ordinality m (id, copy, n)
-          left join lateral "outbox".inbox_queued(p_consumer, m.id) q on true
-         where m.id <= (select coalesce((select d.message_id from "outbox".inbox_deferred d
-                                          where d.consumer = p_consumer and d.message_id > x.newest
-                                          order by d.message_id desc limit 1), x.newest) from finished x)
-    loop
-        verdicts[known.n] := known.verdict;
-        lanes[known.n] := coalesce(known.lane, lanes[known.n]);
-    end loop;
-    if exists (select from unnest(ids) id group by id having count(*) > 1) then
-        for n in select r.n from (select m.n, row_number() over (partition by m.id, m.verdict order by m.n)
-                                    from unnest(ids, verdicts) with ordinality m (id, verdict, n)
-                                   where m.verdict in ('a', 'b')) r (n, nth)
-                  where r.nth > 1
-        loop
-            verdicts[n] := 'w';
-        end loop;
-    end if;
-    added := nullif(array_positions(verdicts, 'a'), '{}');
-    replacing := nullif(array_positions(verdicts, 'b'), '{}');
-    places := array_fill(0::bigint, array[messages]);
-    if replacing is not null then
-        -- All at once, because lanes are locked in order.
-        perform "outbox".inbox_reserve(p_consumer, array(select lanes[i] from unnest(added || replacing) i), 0);
-        foreach n in array replacing loop
-            update "outbox".inbox_deferred d
-               set copy = copies[n], "partition" = coalesce(p_partitions[n], 0), "offset" = p_offsets[n],
-                   key = p_keys[n], payload = coalesce(p_payloads[n], ''), envelope = p_envelopes[n],
-                   attempts = 0, crashes = 0, alone = false, blocked = false, due_at = null, login = ''
-             where d.consumer = p_consumer and d.message_id = ids[n] and d.lane = lanes[n] and d.blocked
-            returning array[d.position] into reserved;
-            if found then
-                places[n] := reserved[1];
-            elsif exists (select from "outbox".inbox_queued(p_consumer, ids[n])) then
-                verdicts[n] := 'w';
-            else
-                -- The letter was forgotten meanwhile.
-                verdicts[n] := 'a';
-                added := array(select unnest(added || n) order by 1);
-            end if;
-        end loop;
-        perform "outbox".inbox_review(p_consumer, array(select lanes[i] from unnest(added || replacing) i), false);
-    end if;
-    if added is not null then
-        reserved := "outbox".inbox_reserve(p_consumer, array(select lanes[i] from unnest(added) i), 1);
-        for i in 1..cardinality(added) loop
-            places[added[i]] := reserved[i];
-        end loop;
-        -- ON CONFLICT would cost every message a tenth more.
-        loop
-            begin
-                insert into "outbox".inbox_deferred
-                select p_consumer, m.lane, m.place, m.id, m.copy, coalesce(m.part, 0), m.off, m.key,
-                       coalesce(m.payload, ''), m.envelope,
-                       to_timestamp(greatest(0, least(m.created_ms, 2e14::bigint))::float8 / 1000),
-                       0, 0, false, false, null, null, ''
-                  from unnest(verdicts, lanes, places, ids, copies, p_partitions, p_offsets,
-                              p_keys, p_payloads, p_envelopes, p_created_ms)
-                       m (verdict, lane, place, id, copy, part, off, key, payload, envelope, created_ms)
-                 where m.verdict = 'a';
-                exit;
-            exception when unique_violation then
-                get stacked diagnostics violated = constraint_name;
-                if violated <> 'inbox_deferred_message'
-                   or current_setting('transaction_isolation') <> 'read committed'
-                then
-                    raise;
-                end if;
-                -- Another transaction added some of them while this one waited for their lanes.
-                foreach n in array added loop
-                    if exists (select from "outbox".inbox_queued(p_consumer, ids[n])) then
-                        verdicts[n] := 'w';
-                    end if;
-                end loop;
-            end;
-        end loop;
-    end if;
-    if array_remove(p_expires_ms, null) <> '{}' then
-        insert into "outbox".inbox_expiry
-        select p_consumer, m.lane, m.place, m.copy,
-               to_timestamp(greatest(0, least(m.expires_ms, 2e14::bigint))::float8 / 1000)
-          from unnest(verdicts, lanes, places, copies, p_expires_ms)
-               m (verdict, lane, place, copy, expires_ms)
-         where m.verdict in ('a', 'b') and m.expires_ms is not null
-            on conflict on constraint inbox_expiry_pkey do update
-           set copy = excluded.copy, expires_at = excluded.expires_at;
-    end if;
-    return replace(array_to_string(verdicts, ''), 'b', 'a');
-end
-$$;
-
--- Appends a relay's batch. The outcome is ok with the verdicts of inbox_add, or nothing is appended:
--- fenced, with the newer epoch, or full, if 10,000 messages can run. An empty batch only asks, and
--- without an epoch it writes nothing.
-create or replace function "outbox".inbox_append(
-    p_consumer text, p_incarnation text, p_destination text, p_epoch bigint, p_references text,
-    p_offsets bigint[], p_keys bytea[], p_payloads bytea[], p_envelopes bytea[], p_created_ms bigint[],
-    p_expires_ms bigint[], out outcome text, out epoch bigint, out verdicts text
-)
-language plpgsql volatile security definer
-set search_path = pg_catalog, pg_temp
-set enable_seqscan = off
-set enable_bitmapscan = off
-set enable_sort = off
-set jit = off
-set plan_cache_mode = force_generic_plan
-set lock_timeout = '2s'
-as $$
-declare
-    runnable_max constant integer := 10000;
-    packed constant bytea := decode(coalesce(p_references, ''), 'hex');
-    messages constant integer := length(packed) / 48;
-    -- A batch of this size is worth an update of the destination's row.
-    is_large constant boolean := messages >= 100;
-    is_recent boolean;
-    its_room bigint;
-    scan_from timestamptz;
-begin
-    if (octet_length(p_consumer) between 1 and 63) is not true then
-        raise exception using errcode = '22023', message = 'consumer must be 1 to 63 bytes long';
-    end if;
-    if length(packed) % 48 <> 0 or messages > 0 and (p_epoch is not null and messages = all (array[
-           cardinality(p_offsets), cardinality(p_keys), cardinality(p_payloads), cardinality(p_envelopes),
-           cardinality(p_created_ms), coalesce(cardinality(p_expires_ms), messages)])) is not true
-    then
-        raise exception using errcode = '22023', message = 'invalid batch',
-            hint = 'pass an epoch, and for each message 96 hex digits and one element of each array';
-    end if;
-    verdicts := '';
-    if p_epoch is not null then
-        perform "outbox".inbox_limit_idle();
-        if current_setting('synchronous_commit') = 'off' then
-            perform set_config('synchronous_commit', 'local', true);
-        end if;
-        -- This locks the row in any case, so an older epoch cannot commit after a newer one.
-        insert into "outbox".inbox_fence as f values (p_consumer, p_incarnation, p_destination, p_epoch)
-            on conflict on constraint inbox_fence_pkey do update set epoch = p_epoch where f.epoch < p_epoch;
-        select f.epoch, f.room, f.appended_at between now() - interval '1 second' and now()
-          into epoch, its_room, is_recent from "outbox".inbox_fence f
-         where f.consumer = p_consumer and f.incarnation = p_incarnation and f.destination = p_destination;
-    end if;
-    if epoch > p_epoch then
-        outcome := 'fenced';
-        return;
-    end if;
-    -- Counting costs as much as a large batch, so these use up the room that the last count found.
-    if (is_large and is_recent and its_room > 0) is not true then
-        scan_from := "outbox".inbox_ready_from(p_consumer);
-        select runnable_max - coalesce(sum(r.size), 0) into its_room
-          from (select l.tail - l.head + 1 from "outbox".inbox_ready(p_consumer, scan_from) l
-                 where l.trouble is null limit runnable_max) r (size);
-    end if;
-    outcome := case when its_room > 0 then 'ok' else 'full' end;
-    if outcome = 'ok' and messages > 0 then
-        verdicts := "outbox".inbox_add(p_consumer, packed, null, p_offsets, p_keys, p_payloads,
-                                       p_envelopes, p_created_ms, p_expires_ms);
-        if is_large or is_recent is not true then
-            update "outbox".inbox_fence f set appended_at = clock_timestamp(), room = its_room - messages
-             where f.consumer = p_consumer and f.incarnation = p_incarnation and f.destination = p_destination;
-        end if;
-    end if;
-end
-$$;
-
--- The lane that a dead letter's message joins.
-create or replace function "outbox".inbox_letter_lane(p_consumer text, p_id uuid, p_key bytea, p_headers jsonb)
-returns table (lane uuid)
-language sql stable
-as $$
-    select o.lane from "outbox".inbox_open_lane(p_consumer, coalesce(
-        "outbox".inbox_store_lane(p_key, p_headers), left(encode(sha256(p_key), 'hex'), 32)::uuid, p_id), p_key) o
-$$;
-
--- Moves dead letters into their consumers' queues. An element of p_payloads or p_headers that is not
--- null replaces the letter's. The outcome of each is one of:
---
---   queued   the letter is deleted           applied    the message was, so the letter is deleted
---   waiting  another copy is in the queue    no_reader  nothing shows that the consumer reads one
---   no_id    the letter has no message id    missing    there is no such letter
-create or replace function "outbox".inbox_redrive(
-    p_letters bigint[], p_payloads bytea[] default null, p_headers jsonb[] default null
-) returns table (letter bigint, outcome text)
-language plpgsql volatile security definer
-set search_path = pg_catalog, pg_temp
-set enable_seqscan = off
-set enable_bitmapscan = off
-set enable_sort = off
-set jit = off
-set plan_cache_mode = force_generic_plan
-set lock_timeout = '10s'
-set timezone = 'UTC'
-as $$
-declare
-    given record;
-    dead record;
-    token text;
-    digits text;
-    enqueued timestamptz;
-begin
-    if cardinality(p_payloads) <> cardinality(p_letters) or cardinality(p_headers) <> cardinality(p_letters)
-       or exists (select from unnest(p_headers) h
-                   where jsonb_typeof(h) <> 'object'
-                      or jsonb_path_exists(h, 'strict $.* ? (@.type() != "string")', silent => true))
-    then
-        raise exception using errcode = '22023', message = 'invalid payloads or headers',
-            hint = 'pass one element for each letter, and headers as a JSON object whose values are strings';
-    end if;
-    if current_setting('synchronous_commit') = 'off' then
-        perform set_config('synchronous_commit', 'local', true);
-    end if;
-    -- In the order in which inbox_append locks lanes, so that the two cannot deadlock.
-    perform "outbox".inbox_reserve(x.consumer, x.lanes, 0)
-       from (select d.consumer, array_agg(o.lane)
-               from "outbox".inbox_dead d,
-                    lateral "outbox".inbox_letter_lane(d.consumer, d.message_id, d.key, d.headers) o
-              where d.id = any (p_letters) and d.message_id is not null
-              group by d.consumer order by d.consumer) x (consumer, lanes);
-    for given in select * from unnest(p_letters, p_payloads, p_headers) g (id, payload, headers) loop
-        letter := given.id;
-        select d.*, (select o.lane from "outbox".inbox_letter_lane(d.consumer, d.message_id, d.key, d.headers) o)
-               as lane into dead
-          from "outbox".inbox_dead d where d.id = given.id for update;
-        if not found then
-            outcome := 'missing';
-        elsif dead.message_id is null then
-            outcome := 'no_id';
-        elsif not (exists (select from "outbox".inbox_process p where p.consumer = dead.consumer)
-                   or exists (select from "outbox".inbox_fence f where f.consumer = dead.consumer)
-                   or exists (select from "outbox".inbox_final f
-                               where f.consumer = dead.consumer and f.message_id = dead.message_id))
-        then
-            outcome := 'no_reader';
-        else
-            dead.payload := coalesce(given.payload, dead.payload);
-            token := format('%s %s', (extract(epoch from clock_timestamp()) * 1000000)::bigint, dead.consumer);
-            dead.headers := coalesce(given.headers, dead.headers) - 'outbox-blocks-key'
-                            || jsonb_build_object('outbox-redrive', token);
-            -- A UUID of version 7 starts with its time.
-            digits := encode(uuid_send(dead.message_id), 'hex');
-            enqueued := least(dead.dead_at, case when substr(digits, 13, 1) = '7' then
-                to_timestamp(('x' || left(digits, 12))::bit(48)::bigint / 1000.0) end);
-            outcome := case "outbox".inbox_add(
-                dead.consumer,
-                uuid_send(dead.message_id) || substr(sha256(dead.payload || convert_to(
-                    format(E'\n%s\n%s', dead.headers ->> 'outbox-redelivery', token), 'UTF8')), 1, 16)
-                    || uuid_send(dead.lane),
-                array[dead."partition"], array[dead."offset"], array[dead.key], array[dead.payload],
-                array[convert_to(jsonb_build_object(
-                    'topic', dead.topic, 'content_type', dead.content_type, 'headers', dead.headers - 'outbox-tombstone',
-                    'raw_headers', null, 'time', enqueued,
-                    'tombstone', dead.headers @> '{"outbox-tombstone": "true"}' and dead.payload = '')::text, 'UTF8')],
-                array[(extract(epoch from now()) * 1000)::bigint], null)
-                when 'a' then 'queued' when 'd' then 'applied' else 'waiting' end;
-            if outcome <> 'waiting' then
-                delete from "outbox".inbox_dead d where d.id = given.id;
-            end if;
-        end if;
-        if outcome not in ('missing', 'no_id', 'queued') then
-            perform "outbox".inbox_review(dead.consumer, array[dead.lane], false);
-        end if;
-        return next;
-    end loop;
-end
-$$;
-
--- Lets keys continue at once after their dead letters or queued messages were deleted. It takes the
--- ids of the letters' messages, and the lanes of the deleted rows.
-create or replace function "outbox".inbox_release(
-    p_consumer text, p_message_ids uuid[], p_lanes uuid[] default null
-) returns void
-language plpgsql volatile security definer
-set search_path = pg_catalog, pg_temp
-set enable_seqscan = off
-set enable_bitmapscan = off
-set enable_sort = off
-set jit = off
-set plan_cache_mode = force_generic_plan
-as $$
-declare
-    lanes constant uuid[] := array(
-        select r.lane from unnest(p_lanes) r (lane), lateral "outbox".inbox_lane_of(p_consumer, r.lane) l
-        union
-        select q.lane from unnest(p_message_ids) m (id), lateral "outbox".inbox_queued(p_consumer, m.id) q);
-begin
-    if lanes <> '{}' then
-        perform "outbox".inbox_reserve(p_consumer, lanes, 0);
-        perform "outbox".inbox_review(p_consumer, lanes, false);
-    end if;
-end
-$$;
-
--- The figures of each consumer that has queued messages or a destination (docs/reference/sql.md).
-create or replace function "outbox".inbox_queues()
-returns table (consumer text, waiting bigint, runnable bigint, oldest_at timestamptz,
-               oldest_runnable_at timestamptz, retrying bigint, near_exhaustion bigint, postponed bigint,
-               unavailable bigint, unavailable_since timestamptz, unavailable_reason text,
-               blocked_keys bigint, has_destination boolean, appended_at timestamptz, seen_at timestamptz,
-               failing_since timestamptz, runnable_since timestamptz)
-language sql volatile security definer
-set search_path = pg_catalog, pg_temp
-set enable_seqscan = off
-set enable_bitmapscan = off
-set enable_sort = off
-set jit = off
-set plan_cache_mode = force_generic_plan
-set row_security = off
-as $$
-    with recursive queued (name) as (
-        (select l.consumer from "outbox".inbox_lane l where "outbox".inbox_is_clean() order by l.consumer limit 1)
-        union all
-        select (select l.consumer from "outbox".inbox_lane l where l.consumer > q.name order by l.consumer limit 1)
-          from queued q where q.name is not null)
-    select c.name, g.waiting, g.runnable, g.oldest_at, g.oldest_runnable_at, g.retrying, g.near_exhaustion,
-           g.postponed, g.unavailable, g.unavailable_since,
-           (select d.error from "outbox".inbox_deferred d where d.ctid = g.unavailable_row),
-           g.blocked_keys, f.fences > 0, f.appended_at,
-           (select max(p.seen_at) from "outbox".inbox_process p where p.consumer = c.name),
-           g.failing_since, g.runnable_since
-      from (select n.name, "outbox".inbox_ready_from(n.name)
-              from ((select q.name from queued q where q.name is not null limit 10000)
-                    union
-                    (select distinct p.consumer from "outbox".inbox_process p limit 10000)
-                    union
-                    select f.consumer from "outbox".inbox_fence f) n) c (name, ready_from),
-           lateral "outbox".inbox_figures(c.name, c.ready_from) g,
-           lateral (select count(*), max(f.appended_at) from "outbox".inbox_fence f
-                     where f.consumer = c.name) f (fences, appended_at)
-     where f.fences + g.waiting + g.blocked_keys > 0
-     order by c.name
-$$;
-
 -- File: 16_inbox_reports.sql
 
 -- Reports of consumers and about them, and pruning. Like the contract's functions, these need no outbox.
 
--- Leaves how far a consumer is, as the library's do by themselves. Each of several processes gives
--- a name of its own. Every writer may call it, so names that nobody has registered are bounded, and
--- a call never waits for another one: what is not noted now is with the next.
+-- Stores a consumer's progress, as the client packages do by themselves. Each process passes its own
+-- instance name. Every writer may call it, so the number of unregistered names is limited. A call
+-- waits at most 100 ms for another one, and then leaves the report to the next call.
 create or replace function "outbox".report_consumer(consumer text, waits_since timestamptz default null,
     waiting bigint default null, instance text default '') returns void
 language plpgsql volatile security definer
@@ -6559,8 +6680,6 @@ set search_path = pg_catalog, pg_temp
 set lock_timeout = '100ms'
 as $$
 declare
-    consumers_max constant bigint := 1000;
-    instances_max constant bigint := 100;
     registered constant boolean := "outbox".inbox_authorize(consumer);
     problem text;
 begin
@@ -6572,30 +6691,7 @@ begin
     elsif not exists (select from "outbox".inbox_consumer c
                        where c.consumer = report_consumer.consumer and c.instance = report_consumer.instance)
     then
-        -- Each deployment may bring new names. Those that have been silent for longest make room.
-        delete from "outbox".inbox_consumer where ctid = any (array(
-            select c.ctid from "outbox".inbox_consumer c
-             where c.consumer = report_consumer.consumer and c.login = session_user
-               and c.reported_at < clock_timestamp() - interval '30 seconds'
-             order by c.reported_at
-             limit greatest(0, (select count(*) + 1 - instances_max from "outbox".inbox_consumer c
-                                 where c.consumer = report_consumer.consumer and c.login = session_user))
-               for update skip locked));
-        if (select count(*) from "outbox".inbox_consumer c
-             where c.consumer = report_consumer.consumer and c.login = session_user) >= instances_max
-        then
-            problem := format('consumer %s has %s instances, which is the limit: give a process the same name '
-                              'when it starts again', consumer, instances_max);
-        elsif not registered
-           and not exists (select from "outbox".inbox_consumer c where c.consumer = report_consumer.consumer)
-           and greatest((select count(distinct c.consumer) from "outbox".inbox_consumer c),
-                        (select 4 * count(distinct c.consumer) from "outbox".inbox_consumer c
-                          where c.login = session_user)) >= consumers_max
-        then
-            problem := format('%s consumers are known here, or a quarter of them from this login, which is the '
-                              'limit for those that are not in %I.consumer: delete old ones from inbox_consumer, '
-                              'or register this one', consumers_max, 'outbox');
-        end if;
+        problem := "outbox".inbox_admit_instance(consumer, registered);
     end if;
     if problem is not null then
         raise exception using errcode = '22023', message = problem, hint = 'Nothing was written.';
@@ -6609,9 +6705,46 @@ begin
             on conflict on constraint inbox_consumer_pkey do update
                set waits_since = excluded.waits_since, waiting = excluded.waiting, reported_at = clock_timestamp();
     exception when lock_not_available then
-        -- Somebody else says something of it in a transaction that is not over.
+        -- Another open transaction has reported for this consumer.
         null;
     end;
+end
+$$;
+
+-- Makes room for the report of a new process. Returns the limit that it would exceed, or null.
+create or replace function "outbox".inbox_admit_instance(p_consumer text, p_registered boolean) returns text
+language plpgsql volatile
+as $$
+declare
+    consumers_max constant bigint := 1000;
+    instances_max constant bigint := 100;
+    problem text;
+begin
+    -- Each deployment may bring new names. Those that have been silent for longest make room.
+    delete from "outbox".inbox_consumer where ctid = any (array(
+        select c.ctid from "outbox".inbox_consumer c
+         where c.consumer = p_consumer and c.login = session_user
+           and c.reported_at < clock_timestamp() - interval '30 seconds'
+         order by c.reported_at
+         limit greatest(0, (select count(*) + 1 - instances_max from "outbox".inbox_consumer c
+                             where c.consumer = p_consumer and c.login = session_user))
+           for update skip locked));
+    if (select count(*) from "outbox".inbox_consumer c
+         where c.consumer = p_consumer and c.login = session_user) >= instances_max
+    then
+        problem := format('consumer %s has %s instances, which is the limit: give a process the same name '
+                          'when it starts again', p_consumer, instances_max);
+    elsif not p_registered
+       and not exists (select from "outbox".inbox_consumer c where c.consumer = p_consumer)
+       and greatest((select count(distinct c.consumer) from "outbox".inbox_consumer c),
+                    (select 4 * count(distinct c.consumer) from "outbox".inbox_consumer c
+                      where c.login = session_user)) >= consumers_max
+    then
+        problem := format('%s consumers are known here, or a quarter of them from this login, which is the '
+                          'limit for those that are not in %I.consumer: delete old ones from inbox_consumer, '
+                          'or register this one', consumers_max, 'outbox');
+    end if;
+    return problem;
 end
 $$;
 
@@ -6681,6 +6814,298 @@ as $$
             select g.consumer, 0, g.waiting - g.runnable, g.oldest_at from "outbox".inbox_queues() g
              where not (select q.is_small from queue q) and g.waiting > g.runnable) f (consumer, dead, deferred, since)
      group by f.consumer order by f.consumer limit 10000
+$$;
+
+-- File: 16_inbox_requeue.sql
+
+-- What follows an attempt that did not apply its message (consumer/README.md).
+-- A step has no settings or privileges of its own, and runs with those of its caller.
+
+-- Takes over a message that was not applied, so that the caller can acknowledge it. p_error is set
+-- after a failed attempt, and p_retry_ms is then null if no other attempt may follow. p_ticket is
+-- that attempt's, unless it was the commit that failed. The outcome is one of:
+--
+--   waiting  it is in inbox_deferred         done  it already had an outcome
+--   dead     it is a dead letter
+--
+-- Without p_uses_attempt, p_error is the reason to wait, and a null p_retry_ms means an outage.
+create or replace function "outbox".inbox_requeue(
+    p_consumer text, p_reference text, p_topic text, p_partition integer, p_offset bigint,
+    p_key bytea, p_payload bytea, p_content_type text, p_headers jsonb, p_envelope bytea,
+    p_created_ms bigint, p_attempts integer, p_error text, p_retry_ms bigint, p_ticket text,
+    p_max_attempts integer, p_uses_attempt boolean, p_block_key boolean,
+    out outcome text, out attempts integer, out error text
+)
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+set lock_timeout = '2s'
+as $$
+declare
+    crashes_max constant integer := 3;
+    -- A value of inbox_started.interrupted.
+    crashed_alone constant integer := 2;
+    its_id constant uuid := substr(p_reference, 1, 32);
+    its_copy constant uuid := substr(p_reference, 33, 32);
+    its_lane uuid := substr(p_reference, 65, 32);
+    blocks constant boolean := p_block_key and p_key is not null;
+    -- The attempt's own inbox row is visible, so its handler has committed.
+    committed constant boolean := exists (
+        select from "outbox".inbox_applied(p_consumer, its_id) i where i.xid = p_ticket::xid8::xid);
+    postponed constant boolean := p_error is not null and p_uses_attempt is false and not committed;
+    own record;
+    interruption integer;
+    crashed integer;
+    failures constant integer := coalesce(p_attempts, 0) + (p_error is not null and not postponed)::integer;
+    -- A value of inbox_lane.trouble.
+    trouble text;
+    slot record;
+begin
+    perform "outbox".inbox_authorize(p_consumer);
+    p_headers := coalesce(p_headers, '{}');
+    -- Any other shape would make the dead letters of every consumer unreadable.
+    if jsonb_typeof(p_headers) <> 'object'
+       or jsonb_path_exists(p_headers, 'strict $.* ? (@.type() != "string")', silent => true)
+    then
+        raise exception using errcode = '22023',
+            message = 'headers must be a JSON object whose values are strings';
+    end if;
+    if current_setting('synchronous_commit') = 'off' then
+        perform set_config('synchronous_commit', 'local', true);
+    end if;
+    perform "outbox".inbox_requeue_await_handler(p_consumer, its_id);
+    select d.ctid, d.lane, d.position, d.copy, d.attempts, d.crashes, d.blocked into own
+      from "outbox".inbox_deferred d
+     where d.consumer = p_consumer and d.message_id between its_id and its_id
+     order by d.message_id limit 1 for update;
+    if own.lane is null and p_headers ? 'outbox-store' then
+        select o.lane into its_lane from "outbox".inbox_open_lane(
+            p_consumer, coalesce("outbox".inbox_store_lane(p_key, p_headers), its_lane), p_key) o;
+    end if;
+    its_lane := coalesce(own.lane, its_lane);
+    perform "outbox".inbox_limit_idle();
+
+    if "outbox".inbox_requeue_is_done(p_consumer, its_id, its_copy, p_attempts, committed, own) then
+        outcome := 'done';
+        return;
+    elsif committed then
+        perform "outbox".inbox_requeue_undo_accept(p_consumer, its_id);
+    end if;
+
+    delete from "outbox".inbox_started s where s.consumer = p_consumer and s.message_id = its_id
+    returning case when p_error is null then s.interrupted end into interruption;
+    interruption := coalesce(interruption, 0);
+    crashed := (case when not own.blocked then own.crashes else 0 end)
+               + (interruption = crashed_alone)::integer;
+    attempts := failures + crashed;
+    error := left(case
+        when committed then 'the handler ended its transaction with a commit, so part of its '
+            'effect may be stored. Hint: leave commit and rollback to the consumer. It reported: '
+            || p_error
+        when interruption > 0 then 'the process ended while its handler ran'
+        else p_error end, 4096);
+    outcome := case
+        when postponed then 'waiting'
+        when committed or p_error is not null and (p_retry_ms is null or failures >= p_max_attempts)
+          or interruption = crashed_alone and (crashed >= crashes_max or attempts >= p_max_attempts)
+        then 'dead' else 'waiting' end;
+
+    if outcome = 'dead' then
+        perform "outbox".inbox_requeue_dead_letter(
+            p_consumer, its_id, its_copy, p_topic, p_partition, p_offset, p_key, p_payload,
+            p_content_type, p_headers, attempts, error, blocks);
+        if not blocks then
+            perform "outbox".inbox_remove(p_consumer, own.lane, own.ctid);
+            return;
+        end if;
+        -- The dead letter has the content.
+        p_key := null;
+        p_payload := '';
+        p_envelope := '';
+    end if;
+
+    trouble := case
+        when outcome = 'dead' or p_error is null and interruption = 0 then null
+        when postponed then case when p_retry_ms is null then 'unavailable' else 'postponed' end
+        when attempts >= greatest(1, least(p_max_attempts - 1, ceil(p_max_attempts * 0.75))) then 'exhausting'
+        else 'retrying' end;
+    slot := "outbox".inbox_requeue_schedule(
+        p_consumer, its_lane, own.position, committed, trouble, p_error is null, p_retry_ms);
+    insert into "outbox".inbox_deferred as d
+    values (p_consumer, its_lane, slot.lane_position, its_id, its_copy, p_partition,
+            p_offset, p_key, coalesce(p_payload, ''), p_envelope,
+            to_timestamp(greatest(0, least(p_created_ms, 2e14)) / 1000.0), failures, crashed,
+            interruption > 0, outcome = 'dead', slot.due, inbox_requeue.error, session_user)
+        on conflict on constraint inbox_deferred_message do update
+       set copy = excluded.copy, "partition" = excluded."partition", "offset" = excluded."offset",
+           key = excluded.key, payload = excluded.payload, envelope = excluded.envelope,
+           attempts = excluded.attempts, crashes = excluded.crashes, alone = excluded.alone,
+           blocked = excluded.blocked, due_at = excluded.due_at, error = coalesce(excluded.error, d.error),
+           login = case d.login when '' then '' else excluded.login end;
+    perform "outbox".inbox_requeue_update_lane(
+        p_consumer, its_lane, slot.lane_position, slot.is_first, trouble, slot.since);
+end
+$$;
+
+-- After a rebalance, another process may be applying the message. Only an insert waits for its
+-- transaction, so this inserts the id and rolls that back.
+create or replace function "outbox".inbox_requeue_await_handler(p_consumer text, p_id uuid) returns void
+language plpgsql volatile
+as $$
+begin
+    insert into "outbox".inbox (consumer, message_id) values (p_consumer, p_id)
+        on conflict on constraint inbox_pkey do nothing;
+    raise sqlstate 'P0002';
+exception when no_data_found then
+    null;
+end
+$$;
+
+-- Returns whether the message already has an outcome, or the caller's job is outdated. It deletes a
+-- row that an outcome has left in the queue. p_own is that row, with null fields if there is none.
+create or replace function "outbox".inbox_requeue_is_done(
+    p_consumer text, p_id uuid, p_copy uuid, p_attempts integer, p_committed boolean, p_own record
+) returns boolean
+language plpgsql volatile
+as $$
+begin
+    if exists (select from "outbox".inbox_final f
+                where f.consumer = p_consumer and f.message_id = p_id and f.copy = p_copy)
+    then
+        -- A destination may have appended the copy while it was being dead-lettered.
+        if p_own.copy = p_copy and not p_own.blocked then
+            perform "outbox".inbox_remove(p_consumer, p_own.lane, p_own.ctid);
+        end if;
+        return true;
+    elsif p_committed then
+        return false;
+    elsif exists (select from "outbox".inbox_applied(p_consumer, p_id)) then
+        perform "outbox".inbox_remove(p_consumer, p_own.lane, p_own.ctid);
+        return true;
+    end if;
+    return p_attempts is distinct from (case when not p_own.blocked then p_own.attempts end);
+end
+$$;
+
+-- Deletes the inbox row that a failed handler has committed by itself.
+create or replace function "outbox".inbox_requeue_undo_accept(p_consumer text, p_id uuid) returns void
+language plpgsql volatile
+as $$
+begin
+    -- The inbox's trigger takes every delete for pruning. This time leaves no cutoff.
+    update "outbox".inbox i set accepted_at = '-infinity'
+     where i.consumer = p_consumer and i.message_id = p_id;
+    delete from "outbox".inbox i
+     where i.consumer = p_consumer and i.message_id = p_id and i.accepted_at = '-infinity';
+    delete from "outbox".inbox_pruned p where p.consumer = p_consumer and p.up_to = '-infinity';
+end
+$$;
+
+-- Stores a dead letter, which replaces an earlier one of the same record, and makes its copy final.
+create or replace function "outbox".inbox_requeue_dead_letter(
+    p_consumer text, p_id uuid, p_copy uuid, p_topic text, p_partition integer, p_offset bigint,
+    p_key bytea, p_payload bytea, p_content_type text, p_headers jsonb, p_attempts integer,
+    p_error text, p_blocks boolean
+) returns void
+language plpgsql volatile
+as $$
+begin
+    delete from "outbox".inbox_dead d
+     where d.consumer = p_consumer and d.message_id = p_id
+       and (d.headers ? 'outbox-blocks-key'
+            or (d.topic, d."partition", d."offset") = (p_topic, p_partition, p_offset));
+    insert into "outbox".inbox_dead
+        (consumer, message_id, topic, "partition", "offset", key, payload, content_type, headers,
+         attempts, error)
+    values
+        (p_consumer, p_id, p_topic, p_partition, p_offset, p_key, coalesce(p_payload, ''),
+         p_content_type,
+         case when p_blocks then p_headers || '{"outbox-blocks-key": "true"}'
+              else p_headers - 'outbox-blocks-key' end,
+         p_attempts, p_error);
+    insert into "outbox".inbox_final values (p_consumer, p_id, p_copy);
+end
+$$;
+
+-- Locks the lane. Returns the message's position in it, whether that is the first, since when it has
+-- had p_trouble, and when it is due. p_position is null unless the message has a row already.
+-- A message whose handler has committed lost its row with that commit, and returns to the front.
+create or replace function "outbox".inbox_requeue_schedule(
+    p_consumer text, p_lane uuid, p_position bigint, p_committed boolean, p_trouble text,
+    p_has_no_error boolean, p_retry_ms bigint,
+    out lane_position bigint, out is_first boolean, out since timestamptz, out due timestamptz
+)
+language plpgsql volatile
+as $$
+declare
+    first bigint;
+begin
+    lane_position := ("outbox".inbox_reserve(p_consumer, array[p_lane], (p_position is null)::integer))[1];
+    lane_position := coalesce(p_position, lane_position);
+    select h.position,
+           case when l.head = lane_position
+                     and (l.trouble = p_trouble or (l.trouble, p_trouble) = ('retrying', 'exhausting'))
+                then l.trouble_since else clock_timestamp() end
+      into first, since
+      from "outbox".inbox_lane_of(p_consumer, p_lane) l
+      left join lateral "outbox".inbox_rows(p_consumer, p_lane, l.head, 1) h on true;
+    if p_committed and p_position is null then
+        lane_position := coalesce(first - 1, lane_position);
+    end if;
+    is_first := first is null or lane_position <= first;
+    -- A postponed message that follows another one waits with it.
+    if p_trouble is not null and (is_first or p_trouble not in ('postponed', 'unavailable')) then
+        due := clock_timestamp() + make_interval(secs => case
+            when p_has_no_error then 1
+            when p_trouble = 'unavailable'
+            then least(30, greatest(1, extract(epoch from clock_timestamp() - since) / 2))
+            else greatest(0, least(p_retry_ms, 1e12)) / 1000.0 end);
+    end if;
+end
+$$;
+
+-- Makes the lane's row agree with the message that was stored at p_position.
+create or replace function "outbox".inbox_requeue_update_lane(
+    p_consumer text, p_lane uuid, p_position bigint, p_is_first boolean, p_trouble text,
+    p_since timestamptz
+) returns void
+language plpgsql volatile
+as $$
+begin
+    if p_is_first then
+        update "outbox".inbox_lane l
+           set head = p_position, trouble = p_trouble,
+               trouble_since = case when p_trouble is not null then p_since end,
+               ready_at = case when p_trouble is null then l.ready_at end
+         where l.consumer = p_consumer and l.lane = p_lane;
+    end if;
+    if p_trouble is null or not p_is_first then
+        perform "outbox".inbox_review(p_consumer, array[p_lane], false);
+    end if;
+end
+$$;
+
+-- inbox_requeue for runtimes that always use an attempt. It ignores p_max_pending.
+create or replace function "outbox".inbox_defer(
+    p_consumer text, p_reference text, p_topic text, p_partition integer, p_offset bigint,
+    p_key bytea, p_payload bytea, p_content_type text, p_headers jsonb, p_envelope bytea,
+    p_created_ms bigint, p_attempts integer, p_error text, p_retry_ms bigint, p_ticket text,
+    p_max_attempts integer, p_max_pending integer, p_block_key boolean,
+    out outcome text, out attempts integer, out error text
+)
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    select r.* into outcome, attempts, error from "outbox".inbox_requeue(
+        p_consumer, p_reference, p_topic, p_partition, p_offset, p_key, p_payload, p_content_type, p_headers,
+        p_envelope, p_created_ms, p_attempts, p_error, p_retry_ms, p_ticket, p_max_attempts, true,
+        p_block_key) r;
+end
 $$;
 
 -- File: 16_inbox_upgrade.sql
@@ -7020,6 +7445,33 @@ begin
 end
 $$;
 
+-- Deletes dead letters and queued messages, and lets their keys continue. The arrays have one element
+-- for each, and `letters` is null for a queued message. This runs with the settings of erase.
+create function "outbox".erase_inbox_rows(row_consumers text[], ids uuid[], letters bigint[]) returns void
+language plpgsql volatile
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    consumers text[];
+    lanes uuid[];
+begin
+    -- inbox_final keeps the broker's copy of a deferred message from being applied.
+    with dropped as (
+        delete from "outbox".inbox_deferred d
+         using unnest(row_consumers, ids, letters) f (consumer, id, letter)
+         where d.consumer = f.consumer collate "C" and d.message_id = f.id
+           and (f.letter is null or d.blocked)
+        returning d.consumer, d.message_id, d.copy, d.lane),
+    final as (
+        insert into "outbox".inbox_final select d.consumer, d.message_id, d.copy from dropped d
+            on conflict do nothing)
+    select array_agg(d.consumer), array_agg(d.lane) into consumers, lanes from dropped d;
+    delete from "outbox".inbox_dead d where d.id = any (letters);
+    perform "outbox".inbox_release(f.consumer, null, array_agg(f.lane))
+       from unnest(consumers, lanes) f (consumer, lane) group by f.consumer order by f.consumer;
+end
+$$;
+
 -- Erases the subjects' data, or only counts it. `subjects` is an object with the arrays keys, ids and
 -- topics, and with headers: an object of names and arrays of values. Its fields store, inbox_stores
 -- and inbox_topics select among the inbox's rows. Returns the counts. With the field details, it
@@ -7045,8 +7497,6 @@ declare
     waiting record;
     messages record;
     inbox record;
-    consumers text[];
-    lanes uuid[];
     failed_since timestamptz;
     unsent bigint := 0;
     prepared uuid[];
@@ -7131,21 +7581,7 @@ begin
                  or m.id in (select f.message_id from "outbox".inbox_final f)));
         update "outbox".audit a set detail = null where a.detail is not null and a.at >= failed_since;
 
-        -- inbox_final keeps the broker's copy of a deferred message from being applied.
-        with dropped as (
-            delete from "outbox".inbox_deferred d
-             using unnest(inbox.consumers, inbox.ids, inbox.letters) f (consumer, id, letter)
-             where d.consumer = f.consumer collate "C" and d.message_id = f.id
-               and (f.letter is null or d.blocked)
-            returning d.consumer, d.message_id, d.copy, d.lane),
-        final as (
-            insert into "outbox".inbox_final select d.consumer, d.message_id, d.copy from dropped d
-                on conflict do nothing)
-        select array_agg(d.consumer), array_agg(d.lane) into consumers, lanes from dropped d;
-        delete from "outbox".inbox_dead d where d.id = any (inbox.letters);
-        perform "outbox".inbox_release(f.consumer, null, array_agg(f.lane))
-           from unnest(consumers, lanes) f (consumer, lane) group by f.consumer order by f.consumer;
-
+        perform "outbox".erase_inbox_rows(inbox.consumers, inbox.ids, inbox.letters);
         perform "outbox".erase_leftovers();
         if messages.seqs <> '{}' then
             unsent := "outbox".erase_messages(messages.seqs);
@@ -7676,7 +8112,7 @@ insert into "outbox"._additive_migrations (version, description, success, checks
 values (29, 'changes', true, decode('91b6d49250da17e98b1b4b291bec02661d28c18165eb0fe064ad87648369a22cd20212d46d321a4380785c583e692218', 'hex'), 0);
 
 insert into "outbox"._additive_migrations (version, description, success, checksum, execution_time)
-values (30, 'changes', true, decode('e816fa1d1064badc7d90107146f80bc1418891da9d7ac7fd2e5046f890d994255f38e377012a426924dd4a714bccd4c1', 'hex'), 0);
+values (30, 'changes', true, decode('37e82f64db12c7f7f3ebf8081c6079330e6f8e9b9b9c55aeda7fa68162672375a2d84283ca630b80d5dede922b152bb4', 'hex'), 0);
 $outbox_step$),
 (1, $outbox_step$
 -- The outbox is a log; destinations are cursors over it; exceptions are rows.
@@ -19044,6 +19480,254 @@ begin
 end
 $$;
 
+create or replace function "outbox".inbox_claim(
+    p_consumer text, p_references text, p_attempts integer, p_started boolean, p_timeout_ms bigint
+) returns text
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+set lock_timeout = '2s'
+as $$
+declare
+    packed constant bytea := decode(p_references, 'hex');
+    messages constant integer := "outbox".inbox_reference_count(packed);
+    ids uuid[];
+    lanes uuid[];
+    -- Each message is either new or a duplicate, so the insert into the inbox decides.
+    is_plain boolean := false;
+    verdicts text;
+    ignored text;
+begin
+    ignored := "outbox".inbox_authorize(p_consumer);
+    if (messages > 0 and "outbox".inbox_references_are_complete(packed)) is not true then
+        raise exception using errcode = '22023', message = 'a reference has 96 hex digits';
+    end if;
+    if current_setting('synchronous_commit') = 'off' then
+        ignored := set_config('synchronous_commit', 'local', true);
+    end if;
+    if p_timeout_ms > 0 and current_setting('statement_timeout') = '0' then
+        ignored := set_config('statement_timeout', (least(p_timeout_ms, 2e9) + 1000)::text, true);
+    end if;
+    if p_timeout_ms > 0 and current_setting('idle_in_transaction_session_timeout') = '0' then
+        ignored := set_config('idle_in_transaction_session_timeout',
+                              (least(p_timeout_ms, 2e9) + 30000)::text, true);
+    end if;
+    for n in 1..messages loop
+        ids[n] := "outbox".inbox_reference_id(packed, n);
+        lanes[n] := "outbox".inbox_reference_lane(packed, n);
+    end loop;
+
+    if p_attempts is null and not p_started then
+        -- From the broker: no key may have a queued message, and no message a dead-lettered copy.
+        is_plain := not exists (
+            select from generate_series(1, messages) n
+             where (select k.waits from "outbox".inbox_key_waits(p_consumer, ids[n], lanes[n]) k)
+                or (select true from "outbox".inbox_final f
+                     where f.consumer = p_consumer and f.message_id = ids[n] limit 1));
+    elsif messages = 1 and not p_started then
+        -- From the queue: the message must be the first of its lane.
+        -- A row without an error has never failed, so no dead letter or lane needs attention.
+        delete from "outbox".inbox_deferred where ctid = (
+            select d.ctid from "outbox".inbox_deferred d
+             where d.consumer = p_consumer and d.message_id between ids[1] and ids[1]
+               and d.attempts = p_attempts and d.error is null and d.due_at is null and not d.blocked
+               and d.position = (
+                   select h.position from "outbox".inbox_deferred h
+                    where h.consumer = p_consumer and h.lane = d.lane and h.position >= (
+                          select l.head from "outbox".inbox_lane l where l.consumer = p_consumer and l.lane = d.lane)
+                    order by h.position limit 1)
+             order by d.message_id limit 1 for update skip locked);
+        is_plain := found;
+    elsif not p_started then
+        is_plain := "outbox".inbox_claim_dequeue_batch(p_consumer, ids, lanes, p_attempts);
+    end if;
+
+    if not is_plain then
+        verdicts := "outbox".inbox_claim_each(p_consumer, packed, ids, lanes, p_attempts, p_started);
+    elsif messages > 1 then
+        verdicts := "outbox".inbox_claim_accept_batch(p_consumer, ids);
+    else
+        insert into "outbox".inbox (consumer, message_id) values (p_consumer, ids[1])
+            on conflict on constraint inbox_pkey do nothing;
+        verdicts := case when found then "outbox".inbox_verdict('apply')
+                         else "outbox".inbox_verdict('duplicate') end;
+    end if;
+    return verdicts || ' ' || coalesce(pg_current_xact_id_if_assigned()::text, '0');
+end
+$$;
+
+create or replace function "outbox".inbox_claim_dequeue_batch(
+    p_consumer text, p_ids uuid[], p_lanes uuid[], p_attempts integer
+) returns boolean
+language plpgsql volatile
+as $$
+declare
+    messages constant integer := cardinality(p_ids);
+    queued tid[];
+    is_plain boolean;
+begin
+    -- The batch must have the first messages of each of its lanes, in their order.
+    queued := array(
+        select d.tid
+          from (select m.lane, array_agg(m.id order by m.n)
+                  from unnest(p_lanes, p_ids) with ordinality m (lane, id, n) group by m.lane) b (lane, ids),
+               lateral "outbox".inbox_lane_of(p_consumer, b.lane) l,
+               lateral (select h.tid, h.message_id, row_number() over ()
+                          from "outbox".inbox_rows(p_consumer, b.lane, l.head, cardinality(b.ids)) h
+                       ) d (tid, id, nth)
+         where d.id = b.ids[d.nth]);
+    is_plain := cardinality(queued) = messages and messages = (
+        select count(*) from (
+            select from "outbox".inbox_deferred d
+             where d.ctid = any (queued) and d.attempts = p_attempts and d.error is null
+               and d.due_at is null and not d.blocked for update skip locked) locked);
+    if is_plain then
+        delete from "outbox".inbox_deferred d where d.ctid = any (queued);
+    end if;
+    return is_plain;
+end
+$$;
+revoke all on function "outbox".inbox_claim_dequeue_batch(p_consumer text, p_ids uuid[], p_lanes uuid[], p_attempts integer) from public;
+
+create or replace function "outbox".inbox_claim_accept_batch(p_consumer text, p_ids uuid[]) returns text
+language plpgsql volatile
+as $$
+declare
+    messages constant integer := cardinality(p_ids);
+    stored uuid[];
+    verdicts text := '';
+begin
+    -- In a fixed order, transactions with the same ids wait for each other without a deadlock.
+    with accepted as (
+        insert into "outbox".inbox (consumer, message_id)
+        select p_consumer, id from unnest(p_ids) id order by id
+            on conflict on constraint inbox_pkey do nothing
+        returning message_id)
+    select array(select message_id from accepted) into stored;
+    if cardinality(stored) = messages then
+        return repeat("outbox".inbox_verdict('apply'), messages);
+    end if;
+    for n in 1..messages loop
+        verdicts := verdicts || case
+            when p_ids[n] = any (stored) and array_position(p_ids, p_ids[n]) = n
+            then "outbox".inbox_verdict('apply') else "outbox".inbox_verdict('duplicate') end;
+    end loop;
+    return verdicts;
+end
+$$;
+revoke all on function "outbox".inbox_claim_accept_batch(p_consumer text, p_ids uuid[]) from public;
+
+create or replace function "outbox".inbox_claim_each(
+    p_consumer text, p_references bytea, p_ids uuid[], p_lanes uuid[], p_attempts integer,
+    p_started boolean
+) returns text
+language plpgsql volatile
+as $$
+declare
+    -- The later messages of these lanes must not overtake the deferred one.
+    deferred_lanes uuid[] := '{}';
+    verdict text;
+    verdicts text := '';
+begin
+    for n in 1..cardinality(p_ids) loop
+        verdict := "outbox".inbox_claim_one(
+            p_consumer, p_ids[n], "outbox".inbox_reference_copy(p_references, n), p_lanes[n],
+            p_attempts, p_started, p_lanes[n] = any (deferred_lanes));
+        verdicts := verdicts || verdict;
+        if verdict = "outbox".inbox_verdict('defer') then
+            deferred_lanes := deferred_lanes || p_lanes[n];
+        elsif p_started and (p_attempts is null or verdict <> "outbox".inbox_verdict('waiting')) then
+            delete from "outbox".inbox_started s
+             where s.consumer = p_consumer and s.message_id = p_ids[n]
+               and (s.interrupted = 0 or verdict <> "outbox".inbox_verdict('waiting'));
+        end if;
+    end loop;
+    return verdicts;
+end
+$$;
+revoke all on function "outbox".inbox_claim_each(p_consumer text, p_references bytea, p_ids uuid[], p_lanes uuid[], p_attempts integer, p_started boolean) from public;
+
+create or replace function "outbox".inbox_claim_one(
+    p_consumer text, p_id uuid, p_copy uuid, p_lane uuid, p_attempts integer, p_started boolean,
+    p_follows boolean
+) returns text
+language plpgsql volatile
+as $$
+declare
+    own record;
+    its_lane record;
+    is_new boolean;
+begin
+    if p_attempts is null then
+        if exists (select from "outbox".inbox_applied(p_consumer, p_id)) then
+            return "outbox".inbox_verdict('duplicate');
+        elsif exists (select from "outbox".inbox_final f
+                       where f.consumer = p_consumer and f.message_id = p_id and f.copy = p_copy)
+        then
+            return "outbox".inbox_verdict('dead_lettered');
+        end if;
+        select d.lane, d.position, d.blocked, d.due_at into own from "outbox".inbox_queued(p_consumer, p_id) d;
+        if not own.blocked then
+            return "outbox".inbox_verdict('waiting');
+        end if;
+    else
+        select d.lane, d.position, d.blocked, d.due_at into own from "outbox".inbox_deferred d
+         where d.consumer = p_consumer and d.message_id between p_id and p_id and d.attempts = p_attempts
+           and not d.blocked
+         order by d.message_id limit 1 for update skip locked;
+        if not found then
+            return "outbox".inbox_verdict('waiting');
+        end if;
+    end if;
+    -- A postponed message keeps its number of attempts, so only the time shows that a job is outdated.
+    select l.head is not null and l.ready_at is null as is_parked,
+           (select h.position from "outbox".inbox_rows(p_consumer, coalesce(own.lane, p_lane), l.head, 1) h)
+               < coalesce(own.position, 9223372036854775807)
+           or l.trouble in ('postponed', 'unavailable') and l.ready_at is null
+              and own.due_at > clock_timestamp()
+           -- A broker's reference names no store. inbox_requeue finds the message's own lane.
+           or own.lane is null and exists (select from "outbox".inbox_key_waits(p_consumer, p_id, p_lane))
+           as must_wait
+      into its_lane
+      from (select) one left join "outbox".inbox_lane_of(p_consumer, coalesce(own.lane, p_lane)) l on true;
+    if p_follows or its_lane.must_wait then
+        if p_attempts is null then
+            return "outbox".inbox_verdict('defer');
+        end if;
+        -- It does not run now, so a later crash must not count against it.
+        delete from "outbox".inbox_started s where s.consumer = p_consumer and s.message_id = p_id;
+        return "outbox".inbox_verdict('waiting');
+    end if;
+    if p_started then
+        if exists (select from "outbox".inbox_started s
+                    where s.consumer = p_consumer and s.message_id = p_id and s.interrupted > 0)
+        then
+            return "outbox".inbox_verdict('defer');
+        end if;
+    end if;
+    insert into "outbox".inbox (consumer, message_id) values (p_consumer, p_id)
+        on conflict on constraint inbox_pkey do nothing;
+    is_new := found;
+    if own.position is not null then
+        if its_lane.is_parked then
+            -- No fetch returned this message: it is a broker's copy of a letter that blocks its key.
+            update "outbox".inbox_lane l set ready_at = clock_timestamp()
+             where l.consumer = p_consumer and l.lane = own.lane;
+        end if;
+        delete from "outbox".inbox_deferred d
+         where (d.consumer, d.message_id, d.lane, d.position) = (p_consumer, p_id, own.lane, own.position);
+        delete from "outbox".inbox_dead d
+         where d.consumer = p_consumer and d.message_id = p_id and d.headers ? 'outbox-blocks-key';
+    end if;
+    return case when is_new then "outbox".inbox_verdict('apply')
+                else "outbox".inbox_verdict('duplicate') end;
+end
+$$;
+
 create or replace function "outbox".inbox_authorize(p_consumer text) returns boolean
 language plpgsql volatile
 set search_path = pg_catalog, pg_temp
@@ -19078,6 +19762,419 @@ begin
              where not "outbox".inbox_may_read(d.login) limit 1);
 end
 $$;
+
+create or replace function "outbox".inbox_start(
+    p_consumer text, p_references text, p_run uuid, p_alone boolean
+) returns void
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    packed constant bytea := decode(p_references, 'hex');
+    messages constant integer := "outbox".inbox_reference_count(packed);
+begin
+    perform "outbox".inbox_authorize(p_consumer);
+    perform set_config('synchronous_commit', 'off', true);
+    insert into "outbox".inbox_started as s (consumer, message_id, run, alone)
+    select distinct p_consumer, "outbox".inbox_reference_id(packed, n), p_run, p_alone
+      from generate_series(1, messages) n order by 2
+        on conflict on constraint inbox_started_pkey do update
+       set interrupted = greatest(s.interrupted,
+               case when s.run = excluded.run then 0 when s.alone then 2 else 1 end),
+           run = excluded.run, alone = excluded.alone, started_at = clock_timestamp();
+end
+$$;
+
+create or replace function "outbox".inbox_verdict(p_name text) returns text
+language sql immutable parallel safe
+as $$
+    select case p_name
+        when 'apply' then 'a'
+        when 'duplicate' then 'd'
+        when 'dead_lettered' then 'f'
+        when 'defer' then 's'
+        when 'waiting' then 'w'
+        when 'unblock' then 'b'
+    end
+$$;
+revoke all on function "outbox".inbox_verdict(p_name text) from public;
+
+create or replace function "outbox".inbox_references_are_complete(p_references bytea) returns boolean
+language sql immutable parallel safe
+as $$
+    select length(p_references) % 48 = 0
+$$;
+revoke all on function "outbox".inbox_references_are_complete(p_references bytea) from public;
+
+create or replace function "outbox".inbox_reference_count(p_references bytea) returns integer
+language sql immutable parallel safe
+as $$
+    select (length(p_references) + 47) / 48
+$$;
+revoke all on function "outbox".inbox_reference_count(p_references bytea) from public;
+
+create or replace function "outbox".inbox_reference_id(p_references bytea, p_n integer) returns uuid
+language sql immutable parallel safe
+as $$
+    select encode(substr(p_references, (p_n - 1) * 48 + 1, 16), 'hex')::uuid
+$$;
+revoke all on function "outbox".inbox_reference_id(p_references bytea, p_n integer) from public;
+
+create or replace function "outbox".inbox_reference_copy(p_references bytea, p_n integer) returns uuid
+language sql immutable parallel safe
+as $$
+    select encode(substr(p_references, (p_n - 1) * 48 + 17, 16), 'hex')::uuid
+$$;
+revoke all on function "outbox".inbox_reference_copy(p_references bytea, p_n integer) from public;
+
+create or replace function "outbox".inbox_reference_lane(p_references bytea, p_n integer) returns uuid
+language sql immutable parallel safe
+as $$
+    select encode(substr(p_references, (p_n - 1) * 48 + 33, 16), 'hex')::uuid
+$$;
+revoke all on function "outbox".inbox_reference_lane(p_references bytea, p_n integer) from public;
+
+create or replace function "outbox".inbox_held_lane(p_lanes bytea, p_n integer) returns uuid
+language sql immutable parallel safe
+as $$
+    select encode(substr(p_lanes, (p_n - 1) * 16 + 1, 16), 'hex')::uuid
+$$;
+revoke all on function "outbox".inbox_held_lane(p_lanes bytea, p_n integer) from public;
+
+create or replace function "outbox".inbox_heartbeat(
+    p_consumer text, p_instance text, p_event text, p_lost bigint
+) returns boolean
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+as $$
+declare
+    inherited integer;
+    scan_from constant timestamptz := "outbox".inbox_ready_from(p_consumer);
+    previous constant timestamptz := (select p.seen_at from "outbox".inbox_process p
+                                       where p.consumer = p_consumer and p.instance = p_instance);
+begin
+    perform "outbox".inbox_authorize(p_consumer);
+    if (p_event in ('start', 'alive', 'progress', 'stop') and octet_length(p_instance) <= 63
+        and p_lost >= 0) is not true
+    then
+        raise exception using errcode = '22023', message = 'invalid event, instance or count',
+            hint = 'the events are start, alive, progress and stop, and an instance has at most 63 bytes';
+    end if;
+    inherited := "outbox".inbox_heartbeat_detect_crashes(p_consumer, p_instance, p_event);
+    perform "outbox".inbox_heartbeat_record(p_consumer, p_instance, p_event, p_lost, inherited);
+    if p_event = 'start' then
+        perform "outbox".inbox_heartbeat_prune(p_consumer);
+    elsif p_event = 'stop' then
+        -- Its last report would keep ageing. The lack of reports shows that no process reads.
+        update "outbox".inbox_consumer c set waits_since = null
+         where c.consumer = p_consumer and c.instance = p_instance;
+    end if;
+    perform "outbox".inbox_sweep(p_consumer, coalesce(previous, now()));
+    perform "outbox".inbox_heartbeat_report_age(p_consumer, p_instance, scan_from);
+    perform "outbox".inbox_heartbeat_report_count(p_consumer, p_instance, scan_from);
+    return exists (select from "outbox".inbox_process p
+                    where p.consumer = p_consumer
+                      and p.crashed_at > clock_timestamp() - interval '3 minutes');
+end
+$$;
+
+create or replace function "outbox".inbox_heartbeat_detect_crashes(
+    p_consumer text, p_instance text, p_event text
+) returns integer
+language plpgsql volatile
+as $$
+declare
+    inherited integer;
+begin
+    with silent as (
+        select p.instance, p.restarts from "outbox".inbox_process p
+         where p.consumer = p_consumer and p.instance <> p_instance and p.running
+           and p.seen_at < clock_timestamp() - interval '1 minute'
+           for update skip locked),
+    ended as (
+        update "outbox".inbox_process p
+           set running = false, crashed_at = clock_timestamp(),
+               restarts = case when p_event = 'start' then 0 else p.restarts end
+          from silent s where p.consumer = p_consumer and p.instance = s.instance)
+    select max(s.restarts) + 1 into inherited from silent s;
+    return inherited;
+end
+$$;
+revoke all on function "outbox".inbox_heartbeat_detect_crashes(p_consumer text, p_instance text, p_event text) from public;
+
+create or replace function "outbox".inbox_heartbeat_record(
+    p_consumer text, p_instance text, p_event text, p_lost bigint, p_inherited integer
+) returns void
+language plpgsql volatile
+as $$
+begin
+    insert into "outbox".inbox_process (consumer, instance) values (p_consumer, p_instance)
+        on conflict on constraint inbox_process_pkey do nothing;
+    update "outbox".inbox_process p
+       set restarts = case p_event
+               when 'start' then greatest(p.restarts + p.running::integer, p_inherited)
+               when 'alive' then p.restarts else 0 end,
+           crashed_at = case when p_event = 'start' and p.running then clock_timestamp()
+                             else p.crashed_at end,
+           lost = case when p.lost_at > clock_timestamp() - interval '1 day' then p.lost else 0 end
+                  + least(p_lost, 1e15),
+           lost_at = case when p_lost > 0 then clock_timestamp() else p.lost_at end,
+           running = p_event <> 'stop', seen_at = clock_timestamp()
+     where p.consumer = p_consumer and p.instance = p_instance;
+end
+$$;
+revoke all on function "outbox".inbox_heartbeat_record(p_consumer text, p_instance text, p_event text, p_lost bigint, p_inherited integer) from public;
+
+create or replace function "outbox".inbox_heartbeat_prune(p_consumer text) returns void
+language plpgsql volatile
+as $$
+begin
+    delete from "outbox".inbox_process where ctid = any (array(
+        select p.ctid from "outbox".inbox_process p
+         where p.consumer = p_consumer and p.seen_at < clock_timestamp() - interval '1 day'
+           and not p.running for update skip locked));
+    delete from "outbox".inbox_started where ctid = any (array(
+        select s.ctid from "outbox".inbox_started s
+         where s.consumer = p_consumer and s.started_at < clock_timestamp() - interval '1 day'
+           for update skip locked));
+end
+$$;
+revoke all on function "outbox".inbox_heartbeat_prune(p_consumer text) from public;
+
+create or replace function "outbox".inbox_heartbeat_report_age(
+    p_consumer text, p_instance text, p_from timestamptz
+) returns void
+language plpgsql volatile
+as $$
+declare
+    oldest timestamptz;
+begin
+    select min(h.created_at) into oldest
+      from "outbox".inbox_sample(p_consumer, p_from, 1000) l,
+           lateral "outbox".inbox_rows(p_consumer, l.lane, l.head, 1) h;
+    if oldest is not null then
+        update "outbox".inbox_consumer c set waits_since = least(c.waits_since, oldest)
+         where c.consumer = p_consumer and c.instance = p_instance;
+    end if;
+end
+$$;
+revoke all on function "outbox".inbox_heartbeat_report_age(p_consumer text, p_instance text, p_from timestamptz) from public;
+
+create or replace function "outbox".inbox_heartbeat_report_count(
+    p_consumer text, p_instance text, p_from timestamptz
+) returns void
+language plpgsql volatile
+as $$
+declare
+    queued bigint := 0;
+begin
+    if exists (select from "outbox".inbox_fence f where f.consumer = p_consumer)
+       and exists (select from "outbox".inbox_consumer c
+                    where c.consumer = p_consumer and c.instance = p_instance and c.waiting is null)
+    then
+        if not exists (select from "outbox".inbox_process p
+                        where p.consumer = p_consumer and p.instance < p_instance and p.running
+                          and p.seen_at > clock_timestamp() - interval '30 seconds')
+        then
+            select g.waiting into queued from "outbox".inbox_figures(p_consumer, p_from) g;
+            update "outbox".inbox_consumer set waiting = 0 where ctid = any (array(
+                select c.ctid from "outbox".inbox_consumer c
+                 where c.consumer = p_consumer and c.waiting > 0 for update skip locked));
+        end if;
+        update "outbox".inbox_consumer c set waiting = queued
+         where c.consumer = p_consumer and c.instance = p_instance;
+    end if;
+end
+$$;
+revoke all on function "outbox".inbox_heartbeat_report_count(p_consumer text, p_instance text, p_from timestamptz) from public;
+
+create or replace function "outbox".inbox_sweep(p_consumer text, p_since timestamptz) returns void
+language plpgsql volatile
+as $$
+declare
+    lanes_max constant integer := 1000;
+    start constant uuid := gen_random_uuid();
+    ready_from constant timestamptz := "outbox".inbox_ready_from(p_consumer);
+    is_clean constant boolean := "outbox".inbox_is_clean();
+    late_from constant timestamptz :=
+        case when is_clean then '-infinity' else p_since - interval '30 seconds' end;
+    wrong uuid[];
+begin
+    -- Lanes that were committed after scans had moved past their ready_at.
+    update "outbox".inbox_lane set ready_at = clock_timestamp() where ctid = any (array(
+        select l.ctid from "outbox".inbox_lane l
+         where l.consumer = p_consumer and l.ready_at < ready_from and l.ready_at >= late_from
+         order by l.ready_at limit 10 * lanes_max for update skip locked));
+    -- The newest lease stays for its ready_from.
+    delete from "outbox".inbox_lease where ctid = any (array(
+        select s.ctid from "outbox".inbox_lease s
+         where s.consumer = p_consumer
+           and s.ends_at < (select least(n.ends_at, now()) from "outbox".inbox_lease n
+                             where n.consumer = p_consumer order by n.ends_at desc limit 1)
+           for update skip locked));
+    if not is_clean then
+        return;
+    end if;
+    wrong := "outbox".inbox_sweep_stuck_lanes(p_consumer, start, lanes_max);
+    wrong := wrong || "outbox".inbox_sweep_empty_lanes(p_consumer, start, lanes_max);
+    if wrong <> '{}' then
+        perform "outbox".inbox_review(p_consumer, wrong, false);
+    end if;
+end
+$$;
+
+create or replace function "outbox".inbox_sweep_stuck_lanes(p_consumer text, p_start uuid, p_limit integer)
+returns uuid[]
+language plpgsql volatile
+as $$
+declare
+    wrong uuid[];
+    missing uuid[];
+begin
+    with recursive walk (lane, wrapped, n) as (
+        select p_start, false, 0
+        union all
+        select x.lane, w.wrapped or x.lane <= w.lane, w.n + 1
+          from walk w, lateral (select coalesce(
+                   (select d.lane from "outbox".inbox_deferred d
+                     where d.consumer = p_consumer and d.lane > w.lane order by d.lane limit 1),
+                   (select d.lane from "outbox".inbox_deferred d
+                     where d.consumer = p_consumer order by d.lane limit 1)) offset 0) x (lane)
+         where w.n < p_limit and x.lane is not null
+           and not (w.wrapped and (x.lane > p_start or x.lane <= w.lane)))
+    select array_agg(w.lane), array_agg(w.lane) filter (where l.head is null) into wrong, missing
+      from walk w
+      left join lateral "outbox".inbox_lane_of(p_consumer, w.lane) l on true,
+           lateral "outbox".inbox_rows(p_consumer, w.lane, l.head, 1) h
+     where w.n > 0
+       and (l.head is null or l.ready_at is null and case
+                when h.blocked then not exists (select from "outbox".inbox_blocker(p_consumer, h.message_id))
+                else h.due_at is null end);
+    if missing is not null then
+        perform "outbox".inbox_reserve(p_consumer, missing, 0);
+    end if;
+    return wrong;
+end
+$$;
+revoke all on function "outbox".inbox_sweep_stuck_lanes(p_consumer text, p_start uuid, p_limit integer) from public;
+
+create or replace function "outbox".inbox_sweep_empty_lanes(p_consumer text, p_start uuid, p_limit integer)
+returns uuid[]
+language plpgsql volatile
+as $$
+begin
+    return array(
+        select l.lane
+          from ((select l.lane, l.head from "outbox".inbox_lane l
+                  where l.consumer = p_consumer and l.lane > p_start order by l.lane)
+                union all
+                (select l.lane, l.head from "outbox".inbox_lane l
+                  where l.consumer = p_consumer and l.lane <= p_start order by l.lane)
+                limit p_limit) l
+         where not exists (select from "outbox".inbox_rows(p_consumer, l.lane, l.head, 1)));
+end
+$$;
+revoke all on function "outbox".inbox_sweep_empty_lanes(p_consumer text, p_start uuid, p_limit integer) from public;
+
+create or replace function "outbox".inbox_redrive(
+    p_letters bigint[], p_payloads bytea[] default null, p_headers jsonb[] default null
+) returns table (letter bigint, outcome text)
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+set lock_timeout = '10s'
+set timezone = 'UTC'
+as $$
+declare
+    given record;
+    dead record;
+begin
+    if cardinality(p_payloads) <> cardinality(p_letters) or cardinality(p_headers) <> cardinality(p_letters)
+       or exists (select from unnest(p_headers) h
+                   where jsonb_typeof(h) <> 'object'
+                      or jsonb_path_exists(h, 'strict $.* ? (@.type() != "string")', silent => true))
+    then
+        raise exception using errcode = '22023', message = 'invalid payloads or headers',
+            hint = 'pass one element for each letter, and headers as a JSON object whose values are strings';
+    end if;
+    if current_setting('synchronous_commit') = 'off' then
+        perform set_config('synchronous_commit', 'local', true);
+    end if;
+    -- In the order in which inbox_append locks lanes, so that the two cannot deadlock.
+    perform "outbox".inbox_reserve(x.consumer, x.lanes, 0)
+       from (select d.consumer, array_agg(o.lane)
+               from "outbox".inbox_dead d,
+                    lateral "outbox".inbox_letter_lane(d.consumer, d.message_id, d.key, d.headers) o
+              where d.id = any (p_letters) and d.message_id is not null
+              group by d.consumer order by d.consumer) x (consumer, lanes);
+    for given in select * from unnest(p_letters, p_payloads, p_headers) g (id, payload, headers) loop
+        letter := given.id;
+        select d.*, (select o.lane from "outbox".inbox_letter_lane(d.consumer, d.message_id, d.key, d.headers) o)
+               as lane into dead
+          from "outbox".inbox_dead d where d.id = given.id for update;
+        if not found then
+            outcome := 'missing';
+        elsif dead.message_id is null then
+            outcome := 'no_id';
+        elsif not (exists (select from "outbox".inbox_process p where p.consumer = dead.consumer)
+                   or exists (select from "outbox".inbox_fence f where f.consumer = dead.consumer)
+                   or exists (select from "outbox".inbox_final f
+                               where f.consumer = dead.consumer and f.message_id = dead.message_id))
+        then
+            outcome := 'no_reader';
+        else
+            dead.payload := coalesce(given.payload, dead.payload);
+            dead.headers := coalesce(given.headers, dead.headers);
+            outcome := case "outbox".inbox_redrive_add(dead)
+                when "outbox".inbox_verdict('apply') then 'queued'
+                when "outbox".inbox_verdict('duplicate') then 'applied' else 'waiting' end;
+            if outcome <> 'waiting' then
+                delete from "outbox".inbox_dead d where d.id = given.id;
+            end if;
+        end if;
+        if outcome not in ('missing', 'no_id', 'queued') then
+            perform "outbox".inbox_review(dead.consumer, array[dead.lane], false);
+        end if;
+        return next;
+    end loop;
+end
+$$;
+
+create or replace function "outbox".inbox_redrive_add(p_dead record) returns text
+language plpgsql volatile
+as $$
+declare
+    token constant text :=
+        format('%s %s', (extract(epoch from clock_timestamp()) * 1000000)::bigint, p_dead.consumer);
+    headers constant jsonb :=
+        p_dead.headers - 'outbox-blocks-key' || jsonb_build_object('outbox-redrive', token);
+    its_copy constant bytea := substr(sha256(p_dead.payload || convert_to(
+        format(E'\n%s\n%s', headers ->> 'outbox-redelivery', token), 'UTF8')), 1, 16);
+    digits constant text := encode(uuid_send(p_dead.message_id), 'hex');
+    -- A UUID of version 7 starts with its time.
+    enqueued constant timestamptz := least(p_dead.dead_at, case when substr(digits, 13, 1) = '7' then
+        to_timestamp(('x' || left(digits, 12))::bit(48)::bigint / 1000.0) end);
+    envelope constant jsonb := jsonb_build_object(
+        'topic', p_dead.topic, 'content_type', p_dead.content_type,
+        'headers', headers - 'outbox-tombstone', 'raw_headers', null, 'time', enqueued,
+        'tombstone', headers @> '{"outbox-tombstone": "true"}' and p_dead.payload = '');
+begin
+    return "outbox".inbox_add(
+        p_dead.consumer, uuid_send(p_dead.message_id) || its_copy || uuid_send(p_dead.lane),
+        array[p_dead."partition"], array[p_dead."offset"], array[p_dead.key], array[p_dead.payload],
+        array[convert_to(envelope::text, 'UTF8')], array[(extract(epoch from now()) * 1000)::bigint], null);
+end
+$$;
+revoke all on function "outbox".inbox_redrive_add(p_dead record) from public;
 
 create or replace function "outbox".inbox_queues()
 returns table (consumer text, waiting bigint, runnable bigint, oldest_at timestamptz,
@@ -19118,6 +20215,570 @@ as $$
      order by c.name
 $$;
 
+create or replace function "outbox".inbox_append(
+    p_consumer text, p_incarnation text, p_destination text, p_epoch bigint, p_references text,
+    p_offsets bigint[], p_keys bytea[], p_payloads bytea[], p_envelopes bytea[], p_created_ms bigint[],
+    p_expires_ms bigint[], out outcome text, out epoch bigint, out verdicts text
+)
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+set lock_timeout = '2s'
+as $$
+declare
+    runnable_max constant integer := 10000;
+    packed constant bytea := decode(coalesce(p_references, ''), 'hex');
+    messages constant integer := "outbox".inbox_reference_count(packed);
+    -- A batch of this size is worth an update of the destination's row.
+    is_large constant boolean := messages >= 100;
+    is_recent boolean;
+    its_room bigint;
+    scan_from timestamptz;
+begin
+    if (octet_length(p_consumer) between 1 and 63) is not true then
+        raise exception using errcode = '22023', message = 'consumer must be 1 to 63 bytes long';
+    end if;
+    if not "outbox".inbox_references_are_complete(packed)
+       or messages > 0 and (p_epoch is not null and messages = all (array[
+           cardinality(p_offsets), cardinality(p_keys), cardinality(p_payloads), cardinality(p_envelopes),
+           cardinality(p_created_ms), coalesce(cardinality(p_expires_ms), messages)])) is not true
+    then
+        raise exception using errcode = '22023', message = 'invalid batch',
+            hint = 'pass an epoch, and for each message 96 hex digits and one element of each array';
+    end if;
+    verdicts := '';
+    if p_epoch is not null then
+        perform "outbox".inbox_limit_idle();
+        if current_setting('synchronous_commit') = 'off' then
+            perform set_config('synchronous_commit', 'local', true);
+        end if;
+        -- This locks the row in any case, so an older epoch cannot commit after a newer one.
+        insert into "outbox".inbox_fence as f values (p_consumer, p_incarnation, p_destination, p_epoch)
+            on conflict on constraint inbox_fence_pkey do update set epoch = p_epoch where f.epoch < p_epoch;
+        select f.epoch, f.room, f.appended_at between now() - interval '1 second' and now()
+          into epoch, its_room, is_recent from "outbox".inbox_fence f
+         where f.consumer = p_consumer and f.incarnation = p_incarnation and f.destination = p_destination;
+    end if;
+    if epoch > p_epoch then
+        outcome := 'fenced';
+        return;
+    end if;
+    -- Counting costs as much as a large batch, so these use up the room that the last count found.
+    if (is_large and is_recent and its_room > 0) is not true then
+        scan_from := "outbox".inbox_ready_from(p_consumer);
+        select runnable_max - coalesce(sum(r.size), 0) into its_room
+          from (select l.tail - l.head + 1 from "outbox".inbox_ready(p_consumer, scan_from) l
+                 where l.trouble is null limit runnable_max) r (size);
+    end if;
+    outcome := case when its_room > 0 then 'ok' else 'full' end;
+    if outcome = 'ok' and messages > 0 then
+        verdicts := "outbox".inbox_add(p_consumer, packed, null, p_offsets, p_keys, p_payloads,
+                                       p_envelopes, p_created_ms, p_expires_ms);
+        if is_large or is_recent is not true then
+            update "outbox".inbox_fence f set appended_at = clock_timestamp(), room = its_room - messages
+             where f.consumer = p_consumer and f.incarnation = p_incarnation and f.destination = p_destination;
+        end if;
+    end if;
+end
+$$;
+
+create or replace function "outbox".inbox_add(
+    p_consumer text, p_references bytea, p_partitions integer[], p_offsets bigint[], p_keys bytea[],
+    p_payloads bytea[], p_envelopes bytea[], p_created_ms bigint[], p_expires_ms bigint[]
+) returns text
+language plpgsql volatile
+as $$
+declare
+    messages constant integer := "outbox".inbox_reference_count(p_references);
+    ids uuid[];
+    copies uuid[];
+    lanes uuid[];
+    verdicts text[];
+    positions bigint[] := array_fill(0::bigint, array[messages]);
+    step record;
+begin
+    for n in 1..messages loop
+        ids[n] := "outbox".inbox_reference_id(p_references, n);
+        copies[n] := "outbox".inbox_reference_copy(p_references, n);
+        lanes[n] := "outbox".inbox_reference_lane(p_references, n);
+    end loop;
+    step := "outbox".inbox_add_classify(p_consumer, ids, copies, p_keys, lanes);
+    lanes := step.p_lanes;
+    verdicts := step.verdicts;
+    if "outbox".inbox_verdict('unblock') = any (verdicts) then
+        step := "outbox".inbox_add_unblock(p_consumer, ids, copies, lanes, p_partitions, p_offsets,
+                                           p_keys, p_payloads, p_envelopes, verdicts, positions);
+        verdicts := step.p_verdicts;
+        positions := step.p_positions;
+    end if;
+    if "outbox".inbox_verdict('apply') = any (verdicts) then
+        step := "outbox".inbox_add_insert(p_consumer, ids, copies, lanes, p_partitions, p_offsets, p_keys,
+                                          p_payloads, p_envelopes, p_created_ms, verdicts, positions);
+        verdicts := step.p_verdicts;
+        positions := step.p_positions;
+    end if;
+    if array_remove(p_expires_ms, null) <> '{}' then
+        perform "outbox".inbox_add_expiries(p_consumer, copies, lanes, p_expires_ms, verdicts, positions);
+    end if;
+    return replace(array_to_string(verdicts, ''),
+                   "outbox".inbox_verdict('unblock'), "outbox".inbox_verdict('apply'));
+end
+$$;
+
+create or replace function "outbox".inbox_add_classify(
+    p_consumer text, p_ids uuid[], p_copies uuid[], p_keys bytea[], inout p_lanes uuid[],
+    out verdicts text[]
+)
+language plpgsql volatile
+as $$
+declare
+    known record;
+    n integer;
+begin
+    verdicts := array_fill("outbox".inbox_verdict('apply'), array[coalesce(cardinality(p_ids), 0)]);
+    for known in
+        select m.n::integer, o.lane from unnest(p_lanes, p_keys) with ordinality m (lane, key, n),
+               lateral "outbox".inbox_open_lane(p_consumer, m.lane, m.key) o
+         where o.lane <> m.lane
+    loop
+        p_lanes[known.n] := known.lane;
+    end loop;
+    -- Ids usually grow with time, and one above every known id needs no lookup. The queue is read
+    -- last, because its dead index entries are all below the other two.
+    for known in
+        with finished (newest) as materialized (
+            select greatest((select i.message_id from "outbox".inbox i
+                              where i.consumer = p_consumer order by i.message_id desc limit 1),
+                            (select f.message_id from "outbox".inbox_final f
+                              where f.consumer = p_consumer order by f.message_id desc limit 1),
+                            '00000000-0000-0000-0000-000000000000'))
+        select m.n::integer, q.lane, case
+                   when exists (select from "outbox".inbox_applied(p_consumer, m.id))
+                   then "outbox".inbox_verdict('duplicate')
+                   when (select true from "outbox".inbox_final f
+                          where f.consumer = p_consumer and f.message_id = m.id and f.copy = m.copy)
+                   then "outbox".inbox_verdict('dead_lettered')
+                   when q.blocked then "outbox".inbox_verdict('unblock')
+                   when not q.blocked then "outbox".inbox_verdict('waiting')
+                   else "outbox".inbox_verdict('apply') end as verdict
+          from unnest(p_ids, p_copies) with ordinality m (id, copy, n)
+          left join lateral "outbox".inbox_queued(p_consumer, m.id) q on true
+         where m.id <= (select coalesce((select d.message_id from "outbox".inbox_deferred d
+                                          where d.consumer = p_consumer and d.message_id > x.newest
+                                          order by d.message_id desc limit 1), x.newest) from finished x)
+    loop
+        verdicts[known.n] := known.verdict;
+        p_lanes[known.n] := coalesce(known.lane, p_lanes[known.n]);
+    end loop;
+    -- A message that the batch contains twice is added once.
+    if exists (select from unnest(p_ids) id group by id having count(*) > 1) then
+        for n in select r.n from (select m.n, row_number() over (partition by m.id, m.verdict order by m.n)
+                                    from unnest(p_ids, verdicts) with ordinality m (id, verdict, n)
+                                   where m.verdict in ("outbox".inbox_verdict('apply'),
+                                                       "outbox".inbox_verdict('unblock'))) r (n, nth)
+                  where r.nth > 1
+        loop
+            verdicts[n] := "outbox".inbox_verdict('waiting');
+        end loop;
+    end if;
+end
+$$;
+revoke all on function "outbox".inbox_add_classify(p_consumer text, p_ids uuid[], p_copies uuid[], p_keys bytea[], inout p_lanes uuid[], out verdicts text[]) from public;
+
+create or replace function "outbox".inbox_add_unblock(
+    p_consumer text, p_ids uuid[], p_copies uuid[], p_lanes uuid[], p_partitions integer[],
+    p_offsets bigint[], p_keys bytea[], p_payloads bytea[], p_envelopes bytea[],
+    inout p_verdicts text[], inout p_positions bigint[]
+)
+language plpgsql volatile
+as $$
+declare
+    added constant integer[] := array_positions(p_verdicts, "outbox".inbox_verdict('apply'));
+    replacing constant integer[] := array_positions(p_verdicts, "outbox".inbox_verdict('unblock'));
+    changed_lanes constant uuid[] := array(select p_lanes[i] from unnest(added || replacing) i);
+    its_position bigint;
+    n integer;
+begin
+    -- All at once, because lanes are locked in order.
+    perform "outbox".inbox_reserve(p_consumer, changed_lanes, 0);
+    foreach n in array replacing loop
+        update "outbox".inbox_deferred d
+           set copy = p_copies[n], "partition" = coalesce(p_partitions[n], 0), "offset" = p_offsets[n],
+               key = p_keys[n], payload = coalesce(p_payloads[n], ''), envelope = p_envelopes[n],
+               attempts = 0, crashes = 0, alone = false, blocked = false, due_at = null, login = ''
+         where d.consumer = p_consumer and d.message_id = p_ids[n] and d.lane = p_lanes[n] and d.blocked
+        returning d.position into its_position;
+        if found then
+            p_positions[n] := its_position;
+        elsif exists (select from "outbox".inbox_queued(p_consumer, p_ids[n])) then
+            p_verdicts[n] := "outbox".inbox_verdict('waiting');
+        else
+            -- The dead letter was deleted meanwhile.
+            p_verdicts[n] := "outbox".inbox_verdict('apply');
+        end if;
+    end loop;
+    perform "outbox".inbox_review(p_consumer, changed_lanes, false);
+end
+$$;
+revoke all on function "outbox".inbox_add_unblock(p_consumer text, p_ids uuid[], p_copies uuid[], p_lanes uuid[], p_partitions integer[], p_offsets bigint[], p_keys bytea[], p_payloads bytea[], p_envelopes bytea[], inout p_verdicts text[], inout p_positions bigint[]) from public;
+
+create or replace function "outbox".inbox_add_insert(
+    p_consumer text, p_ids uuid[], p_copies uuid[], p_lanes uuid[], p_partitions integer[],
+    p_offsets bigint[], p_keys bytea[], p_payloads bytea[], p_envelopes bytea[], p_created_ms bigint[],
+    inout p_verdicts text[], inout p_positions bigint[]
+)
+language plpgsql volatile
+as $$
+declare
+    added constant integer[] := array_positions(p_verdicts, "outbox".inbox_verdict('apply'));
+    reserved bigint[];
+    violated text;
+    n integer;
+begin
+    reserved := "outbox".inbox_reserve(p_consumer, array(select p_lanes[i] from unnest(added) i), 1);
+    for i in 1..cardinality(added) loop
+        p_positions[added[i]] := reserved[i];
+    end loop;
+    -- ON CONFLICT would cost every message a tenth more.
+    loop
+        begin
+            insert into "outbox".inbox_deferred
+            select p_consumer, m.lane, m.pos, m.id, m.copy, coalesce(m.part, 0), m.off, m.key,
+                   coalesce(m.payload, ''), m.envelope,
+                   to_timestamp(greatest(0, least(m.created_ms, 2e14::bigint))::float8 / 1000),
+                   0, 0, false, false, null, null, ''
+              from unnest(p_verdicts, p_lanes, p_positions, p_ids, p_copies, p_partitions, p_offsets,
+                          p_keys, p_payloads, p_envelopes, p_created_ms)
+                   m (verdict, lane, pos, id, copy, part, off, key, payload, envelope, created_ms)
+             where m.verdict = "outbox".inbox_verdict('apply');
+            exit;
+        exception when unique_violation then
+            get stacked diagnostics violated = constraint_name;
+            if violated <> 'inbox_deferred_message'
+               or current_setting('transaction_isolation') <> 'read committed'
+            then
+                raise;
+            end if;
+            -- Another transaction added some of them while this one waited for their lanes.
+            foreach n in array added loop
+                if exists (select from "outbox".inbox_queued(p_consumer, p_ids[n])) then
+                    p_verdicts[n] := "outbox".inbox_verdict('waiting');
+                end if;
+            end loop;
+        end;
+    end loop;
+end
+$$;
+revoke all on function "outbox".inbox_add_insert(p_consumer text, p_ids uuid[], p_copies uuid[], p_lanes uuid[], p_partitions integer[], p_offsets bigint[], p_keys bytea[], p_payloads bytea[], p_envelopes bytea[], p_created_ms bigint[], inout p_verdicts text[], inout p_positions bigint[]) from public;
+
+create or replace function "outbox".inbox_add_expiries(
+    p_consumer text, p_copies uuid[], p_lanes uuid[], p_expires_ms bigint[], p_verdicts text[],
+    p_positions bigint[]
+) returns void
+language plpgsql volatile
+as $$
+begin
+    insert into "outbox".inbox_expiry
+    select p_consumer, m.lane, m.pos, m.copy,
+           to_timestamp(greatest(0, least(m.expires_ms, 2e14::bigint))::float8 / 1000)
+      from unnest(p_verdicts, p_lanes, p_positions, p_copies, p_expires_ms)
+           m (verdict, lane, pos, copy, expires_ms)
+     where m.verdict in ("outbox".inbox_verdict('apply'), "outbox".inbox_verdict('unblock'))
+       and m.expires_ms is not null
+        on conflict on constraint inbox_expiry_pkey do update
+       set copy = excluded.copy, expires_at = excluded.expires_at;
+end
+$$;
+revoke all on function "outbox".inbox_add_expiries(p_consumer text, p_copies uuid[], p_lanes uuid[], p_expires_ms bigint[], p_verdicts text[], p_positions bigint[]) from public;
+
+create or replace function "outbox".inbox_fetch(p_consumer text, p_run uuid, p_held text, p_max_rows integer)
+returns table (reference text, attempts integer, alone boolean, "partition" integer, "offset" bigint,
+               key bytea, payload bytea, envelope bytea)
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+set lock_timeout = '2s'
+as $$
+declare
+    registered constant boolean := "outbox".inbox_authorize(p_consumer);
+    packed constant bytea := decode(coalesce(p_held, ''), 'hex');
+    moment constant timestamptz := clock_timestamp();
+    scan_from constant timestamptz := "outbox".inbox_ready_from(p_consumer);
+    held uuid[] := '{}';
+    own record;
+    finished uuid[] := '{}';
+    tids tid[] := '{}';
+    taken uuid[] := '{}';
+begin
+    if (p_run is not null and p_max_rows >= 0 and length(packed) % 16 = 0) is not true then
+        raise exception using errcode = '22023', message = 'invalid run, lanes or number of rows',
+            hint = 'pass the run''s id, 32 hex digits for each lane, and 0 or more rows';
+    end if;
+    for n in 1..length(packed) / 16 loop
+        held[n] := "outbox".inbox_held_lane(packed, n);
+    end loop;
+    select s.ends_at, s.lanes into own from "outbox".inbox_lease s
+     where s.consumer = p_consumer and s.ends_at >= moment and s.run = p_run
+     order by s.ends_at desc limit 1;
+    if own.lanes <> '{}' then
+        finished := array(select unnest(own.lanes) except select unnest(held));
+    end if;
+    if finished <> '{}' then
+        perform "outbox".inbox_review(p_consumer, finished, true);
+    end if;
+    if p_max_rows > 0 then
+        select t.tids, t.lanes into tids, taken
+          from "outbox".inbox_take(p_consumer, registered, p_run, held, scan_from, least(p_max_rows, 4096)) t;
+    end if;
+    if taken <> '{}' or finished <> '{}' or held <> '{}'
+       and (cardinality(own.lanes) = cardinality(held) and own.ends_at > moment + interval '4.5 seconds') is not true
+    then
+        with replaced as (
+            delete from "outbox".inbox_lease s
+             where s.consumer = p_consumer and s.ends_at = own.ends_at and s.run = p_run)
+        insert into "outbox".inbox_lease
+        values (p_consumer, clock_timestamp() + interval '5 seconds', p_run, held || taken,
+                least(moment - interval '3 seconds',
+                      (select l.ready_at from "outbox".inbox_ready(p_consumer, scan_from) l limit 1)));
+    end if;
+    if pg_current_xact_id_if_assigned() is not null then
+        -- A crash of the database may undo all of this.
+        perform set_config('synchronous_commit', 'off', true), "outbox".inbox_limit_idle();
+        return query select * from "outbox".inbox_jobs(tids);
+    end if;
+end
+$$;
+
+create or replace function "outbox".inbox_pick(
+    p_consumer text, p_registered boolean, p_retries boolean, p_busy uuid[], p_from timestamptz,
+    p_rows integer, p_lane_rows integer, p_bytes bigint,
+    out tids tid[], out lanes uuid[], out bytes bigint
+)
+language plpgsql volatile
+as $$
+declare
+    moment constant timestamptz := clock_timestamp();
+    expiring constant boolean := exists (select from "outbox".inbox_expiry e where e.consumer = p_consumer);
+    candidates refcursor;
+    one record;
+    current_lane uuid;
+    is_first boolean;
+    is_ended boolean;
+    picked integer := 0;
+    -- Bounds the work on lanes that are empty or expired.
+    misses integer := 0;
+    stale uuid[] := '{}';
+begin
+    select '{}', '{}', 0 into tids, lanes, bytes;
+    if p_retries then
+        candidates := "outbox".inbox_pick_retries(p_consumer, p_registered, p_busy, moment);
+    else
+        candidates := "outbox".inbox_pick_ready(p_consumer, p_registered, p_busy, p_from, p_lane_rows);
+    end if;
+    while picked < p_rows and bytes < p_bytes and misses < 4096 loop
+        fetch candidates into one;
+        exit when not found;
+        if one.follows then
+            -- Its wait is over, but not its turn.
+            update "outbox".inbox_deferred set due_at = null where ctid = (
+                select d.ctid from "outbox".inbox_deferred d where d.ctid = one.due_tid for update skip locked);
+            misses := misses + 1;
+            continue;
+        elsif one.lane is distinct from current_lane then
+            current_lane := one.lane;
+            is_first := true;
+            is_ended := false;
+        end if;
+        continue when is_ended;
+        -- Nearly every message skips this block.
+        if (one.due_at is null and not (one.blocked or one.alone or expiring) and one.locker = '0'
+            and one.login = '') is not true
+        then
+            is_ended := one.tid is null or one.blocked
+                or one.due_at is not null and not p_retries or one.alone and not is_first;
+            if not (is_ended or p_registered or one.login in ('', session_user)) then
+                is_ended := not "outbox".inbox_may_read(one.login);
+            end if;
+            if not is_ended and (one.locker <> '0' or one.alone) then
+                -- A handler may be running it.
+                perform from "outbox".inbox_deferred d where d.ctid = one.tid for update skip locked;
+                is_ended := not found;
+            end if;
+            if is_ended then
+                if is_first then
+                    stale := stale || one.lane;
+                    misses := misses + 1;
+                end if;
+                continue;
+            end if;
+            if expiring then
+                delete from "outbox".inbox_deferred where ctid = (
+                    select d.ctid from "outbox".inbox_deferred d
+                     where d.ctid = one.tid
+                       and (select e.copy = one.copy and e.expires_at <= moment from "outbox".inbox_expiry e
+                             where e.consumer = p_consumer and e.lane = one.lane and e.position = one.position)
+                       for update skip locked);
+                if found then
+                    stale := stale || one.lane;
+                    misses := misses + 1;
+                    continue;
+                end if;
+            end if;
+            if one.alone then
+                -- If two processes began it at once, each would take the other's attempt for a crash.
+                update "outbox".inbox_deferred d set due_at = moment + interval '2 seconds'
+                 where d.ctid = one.tid returning d.ctid into one.tid;
+                is_ended := true;
+            end if;
+            if p_retries then
+                -- The lane's other messages must be found after this one, even if the process ends.
+                update "outbox".inbox_lane l set ready_at = coalesce(l.ready_at, moment)
+                 where l.consumer = p_consumer and l.lane = one.lane;
+            end if;
+        end if;
+        is_first := false;
+        picked := picked + 1;
+        tids[picked] := one.tid;
+        lanes[picked] := one.lane;
+        bytes := bytes + one.bytes;
+    end loop;
+    close candidates;
+    if stale <> '{}' then
+        perform "outbox".inbox_review(p_consumer, stale, false);
+    end if;
+end
+$$;
+
+create or replace function "outbox".inbox_pick_retries(
+    p_consumer text, p_registered boolean, p_busy uuid[], p_now timestamptz
+) returns refcursor
+language plpgsql volatile
+as $$
+declare
+    candidates refcursor;
+begin
+    open candidates for
+        select d.lane, h.*, h.position <> d.position as follows, d.ctid as due_tid
+          from (select d.ctid, d.lane, d.position from "outbox".inbox_deferred d
+                 where d.consumer = p_consumer and d.due_at <= p_now
+                   and d.lane not in (select unnest(p_busy))
+                   and (p_registered or d.login in ('', session_user) or "outbox".inbox_may_read(d.login))
+                 order by d.due_at offset 0) d,
+               lateral (select l.head from "outbox".inbox_lane l
+                         where l.consumer = p_consumer and l.lane = d.lane
+                         limit 1 for update skip locked) l,
+               lateral "outbox".inbox_rows(p_consumer, d.lane, l.head, 1) h;
+    return candidates;
+end
+$$;
+revoke all on function "outbox".inbox_pick_retries(p_consumer text, p_registered boolean, p_busy uuid[], p_now timestamptz) from public;
+
+create or replace function "outbox".inbox_pick_ready(
+    p_consumer text, p_registered boolean, p_busy uuid[], p_from timestamptz, p_lane_rows integer
+) returns refcursor
+language plpgsql volatile
+as $$
+declare
+    candidates refcursor;
+begin
+    open candidates for
+        select l.lane, h.*, false as follows, null::tid as due_tid
+          from (select l.lane, l.head from "outbox".inbox_lane l
+                 where l.consumer = p_consumer and l.ready_at >= p_from
+                   and l.lane not in (select unnest(p_busy))
+                   and (p_registered or coalesce(
+                       (select h.login in ('', session_user) or "outbox".inbox_may_read(h.login)
+                          from "outbox".inbox_rows(p_consumer, l.lane, l.head, 1) h), true))
+                 order by l.ready_at for update skip locked) l
+          left join lateral "outbox".inbox_rows(p_consumer, l.lane, l.head, p_lane_rows) h on true;
+    return candidates;
+end
+$$;
+revoke all on function "outbox".inbox_pick_ready(p_consumer text, p_registered boolean, p_busy uuid[], p_from timestamptz, p_lane_rows integer) from public;
+
+create or replace function "outbox".report_consumer(consumer text, waits_since timestamptz default null,
+    waiting bigint default null, instance text default '') returns void
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set lock_timeout = '100ms'
+as $$
+declare
+    registered constant boolean := "outbox".inbox_authorize(consumer);
+    problem text;
+begin
+    if (octet_length(instance) <= 63) is not true then
+        problem := format('instance is %s bytes long, the limit is 63',
+                          coalesce(octet_length(instance)::text, 'null, not up to 63'));
+    elsif waiting < 0 then
+        problem := format('waiting is %s: give how many messages wait, or null', waiting);
+    elsif not exists (select from "outbox".inbox_consumer c
+                       where c.consumer = report_consumer.consumer and c.instance = report_consumer.instance)
+    then
+        problem := "outbox".inbox_admit_instance(consumer, registered);
+    end if;
+    if problem is not null then
+        raise exception using errcode = '22023', message = problem, hint = 'Nothing was written.';
+    end if;
+    begin
+        delete from "outbox".inbox_consumer c
+         where c.consumer = report_consumer.consumer and c.instance <> report_consumer.instance
+           and c.reported_at < clock_timestamp() - interval '1 day';
+        insert into "outbox".inbox_consumer as c (consumer, instance, waits_since, waiting)
+        values (report_consumer.consumer, report_consumer.instance, report_consumer.waits_since, report_consumer.waiting)
+            on conflict on constraint inbox_consumer_pkey do update
+               set waits_since = excluded.waits_since, waiting = excluded.waiting, reported_at = clock_timestamp();
+    exception when lock_not_available then
+        -- Another open transaction has reported for this consumer.
+        null;
+    end;
+end
+$$;
+
+create or replace function "outbox".inbox_admit_instance(p_consumer text, p_registered boolean) returns text
+language plpgsql volatile
+as $$
+declare
+    consumers_max constant bigint := 1000;
+    instances_max constant bigint := 100;
+    problem text;
+begin
+    -- Each deployment may bring new names. Those that have been silent for longest make room.
+    delete from "outbox".inbox_consumer where ctid = any (array(
+        select c.ctid from "outbox".inbox_consumer c
+         where c.consumer = p_consumer and c.login = session_user
+           and c.reported_at < clock_timestamp() - interval '30 seconds'
+         order by c.reported_at
+         limit greatest(0, (select count(*) + 1 - instances_max from "outbox".inbox_consumer c
+                             where c.consumer = p_consumer and c.login = session_user))
+           for update skip locked));
+    if (select count(*) from "outbox".inbox_consumer c
+         where c.consumer = p_consumer and c.login = session_user) >= instances_max
+    then
+        problem := format('consumer %s has %s instances, which is the limit: give a process the same name '
+                          'when it starts again', p_consumer, instances_max);
+    elsif not p_registered
+       and not exists (select from "outbox".inbox_consumer c where c.consumer = p_consumer)
+       and greatest((select count(distinct c.consumer) from "outbox".inbox_consumer c),
+                    (select 4 * count(distinct c.consumer) from "outbox".inbox_consumer c
+                      where c.login = session_user)) >= consumers_max
+    then
+        problem := format('%s consumers are known here, or a quarter of them from this login, which is the '
+                          'limit for those that are not in %I.consumer: delete old ones from inbox_consumer, '
+                          'or register this one', consumers_max, 'outbox');
+    end if;
+    return problem;
+end
+$$;
+revoke all on function "outbox".inbox_admit_instance(p_consumer text, p_registered boolean) from public;
+
 create or replace function "outbox".inbox_failures()
 returns table (consumer text, dead_letters bigint, deferred bigint, deferred_seconds bigint)
 language sql volatile security definer
@@ -19146,6 +20807,420 @@ as $$
             select g.consumer, 0, g.waiting - g.runnable, g.oldest_at from "outbox".inbox_queues() g
              where not (select q.is_small from queue q) and g.waiting > g.runnable) f (consumer, dead, deferred, since)
      group by f.consumer order by f.consumer limit 10000
+$$;
+
+create or replace function "outbox".inbox_requeue(
+    p_consumer text, p_reference text, p_topic text, p_partition integer, p_offset bigint,
+    p_key bytea, p_payload bytea, p_content_type text, p_headers jsonb, p_envelope bytea,
+    p_created_ms bigint, p_attempts integer, p_error text, p_retry_ms bigint, p_ticket text,
+    p_max_attempts integer, p_uses_attempt boolean, p_block_key boolean,
+    out outcome text, out attempts integer, out error text
+)
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+set lock_timeout = '2s'
+as $$
+declare
+    crashes_max constant integer := 3;
+    -- A value of inbox_started.interrupted.
+    crashed_alone constant integer := 2;
+    its_id constant uuid := substr(p_reference, 1, 32);
+    its_copy constant uuid := substr(p_reference, 33, 32);
+    its_lane uuid := substr(p_reference, 65, 32);
+    blocks constant boolean := p_block_key and p_key is not null;
+    -- The attempt's own inbox row is visible, so its handler has committed.
+    committed constant boolean := exists (
+        select from "outbox".inbox_applied(p_consumer, its_id) i where i.xid = p_ticket::xid8::xid);
+    postponed constant boolean := p_error is not null and p_uses_attempt is false and not committed;
+    own record;
+    interruption integer;
+    crashed integer;
+    failures constant integer := coalesce(p_attempts, 0) + (p_error is not null and not postponed)::integer;
+    -- A value of inbox_lane.trouble.
+    trouble text;
+    slot record;
+begin
+    perform "outbox".inbox_authorize(p_consumer);
+    p_headers := coalesce(p_headers, '{}');
+    -- Any other shape would make the dead letters of every consumer unreadable.
+    if jsonb_typeof(p_headers) <> 'object'
+       or jsonb_path_exists(p_headers, 'strict $.* ? (@.type() != "string")', silent => true)
+    then
+        raise exception using errcode = '22023',
+            message = 'headers must be a JSON object whose values are strings';
+    end if;
+    if current_setting('synchronous_commit') = 'off' then
+        perform set_config('synchronous_commit', 'local', true);
+    end if;
+    perform "outbox".inbox_requeue_await_handler(p_consumer, its_id);
+    select d.ctid, d.lane, d.position, d.copy, d.attempts, d.crashes, d.blocked into own
+      from "outbox".inbox_deferred d
+     where d.consumer = p_consumer and d.message_id between its_id and its_id
+     order by d.message_id limit 1 for update;
+    if own.lane is null and p_headers ? 'outbox-store' then
+        select o.lane into its_lane from "outbox".inbox_open_lane(
+            p_consumer, coalesce("outbox".inbox_store_lane(p_key, p_headers), its_lane), p_key) o;
+    end if;
+    its_lane := coalesce(own.lane, its_lane);
+    perform "outbox".inbox_limit_idle();
+
+    if "outbox".inbox_requeue_is_done(p_consumer, its_id, its_copy, p_attempts, committed, own) then
+        outcome := 'done';
+        return;
+    elsif committed then
+        perform "outbox".inbox_requeue_undo_accept(p_consumer, its_id);
+    end if;
+
+    delete from "outbox".inbox_started s where s.consumer = p_consumer and s.message_id = its_id
+    returning case when p_error is null then s.interrupted end into interruption;
+    interruption := coalesce(interruption, 0);
+    crashed := (case when not own.blocked then own.crashes else 0 end)
+               + (interruption = crashed_alone)::integer;
+    attempts := failures + crashed;
+    error := left(case
+        when committed then 'the handler ended its transaction with a commit, so part of its '
+            'effect may be stored. Hint: leave commit and rollback to the consumer. It reported: '
+            || p_error
+        when interruption > 0 then 'the process ended while its handler ran'
+        else p_error end, 4096);
+    outcome := case
+        when postponed then 'waiting'
+        when committed or p_error is not null and (p_retry_ms is null or failures >= p_max_attempts)
+          or interruption = crashed_alone and (crashed >= crashes_max or attempts >= p_max_attempts)
+        then 'dead' else 'waiting' end;
+
+    if outcome = 'dead' then
+        perform "outbox".inbox_requeue_dead_letter(
+            p_consumer, its_id, its_copy, p_topic, p_partition, p_offset, p_key, p_payload,
+            p_content_type, p_headers, attempts, error, blocks);
+        if not blocks then
+            perform "outbox".inbox_remove(p_consumer, own.lane, own.ctid);
+            return;
+        end if;
+        -- The dead letter has the content.
+        p_key := null;
+        p_payload := '';
+        p_envelope := '';
+    end if;
+
+    trouble := case
+        when outcome = 'dead' or p_error is null and interruption = 0 then null
+        when postponed then case when p_retry_ms is null then 'unavailable' else 'postponed' end
+        when attempts >= greatest(1, least(p_max_attempts - 1, ceil(p_max_attempts * 0.75))) then 'exhausting'
+        else 'retrying' end;
+    slot := "outbox".inbox_requeue_schedule(
+        p_consumer, its_lane, own.position, committed, trouble, p_error is null, p_retry_ms);
+    insert into "outbox".inbox_deferred as d
+    values (p_consumer, its_lane, slot.lane_position, its_id, its_copy, p_partition,
+            p_offset, p_key, coalesce(p_payload, ''), p_envelope,
+            to_timestamp(greatest(0, least(p_created_ms, 2e14)) / 1000.0), failures, crashed,
+            interruption > 0, outcome = 'dead', slot.due, inbox_requeue.error, session_user)
+        on conflict on constraint inbox_deferred_message do update
+       set copy = excluded.copy, "partition" = excluded."partition", "offset" = excluded."offset",
+           key = excluded.key, payload = excluded.payload, envelope = excluded.envelope,
+           attempts = excluded.attempts, crashes = excluded.crashes, alone = excluded.alone,
+           blocked = excluded.blocked, due_at = excluded.due_at, error = coalesce(excluded.error, d.error),
+           login = case d.login when '' then '' else excluded.login end;
+    perform "outbox".inbox_requeue_update_lane(
+        p_consumer, its_lane, slot.lane_position, slot.is_first, trouble, slot.since);
+end
+$$;
+
+create or replace function "outbox".inbox_requeue_await_handler(p_consumer text, p_id uuid) returns void
+language plpgsql volatile
+as $$
+begin
+    insert into "outbox".inbox (consumer, message_id) values (p_consumer, p_id)
+        on conflict on constraint inbox_pkey do nothing;
+    raise sqlstate 'P0002';
+exception when no_data_found then
+    null;
+end
+$$;
+revoke all on function "outbox".inbox_requeue_await_handler(p_consumer text, p_id uuid) from public;
+
+create or replace function "outbox".inbox_requeue_is_done(
+    p_consumer text, p_id uuid, p_copy uuid, p_attempts integer, p_committed boolean, p_own record
+) returns boolean
+language plpgsql volatile
+as $$
+begin
+    if exists (select from "outbox".inbox_final f
+                where f.consumer = p_consumer and f.message_id = p_id and f.copy = p_copy)
+    then
+        -- A destination may have appended the copy while it was being dead-lettered.
+        if p_own.copy = p_copy and not p_own.blocked then
+            perform "outbox".inbox_remove(p_consumer, p_own.lane, p_own.ctid);
+        end if;
+        return true;
+    elsif p_committed then
+        return false;
+    elsif exists (select from "outbox".inbox_applied(p_consumer, p_id)) then
+        perform "outbox".inbox_remove(p_consumer, p_own.lane, p_own.ctid);
+        return true;
+    end if;
+    return p_attempts is distinct from (case when not p_own.blocked then p_own.attempts end);
+end
+$$;
+revoke all on function "outbox".inbox_requeue_is_done(p_consumer text, p_id uuid, p_copy uuid, p_attempts integer, p_committed boolean, p_own record) from public;
+
+create or replace function "outbox".inbox_requeue_undo_accept(p_consumer text, p_id uuid) returns void
+language plpgsql volatile
+as $$
+begin
+    -- The inbox's trigger takes every delete for pruning. This time leaves no cutoff.
+    update "outbox".inbox i set accepted_at = '-infinity'
+     where i.consumer = p_consumer and i.message_id = p_id;
+    delete from "outbox".inbox i
+     where i.consumer = p_consumer and i.message_id = p_id and i.accepted_at = '-infinity';
+    delete from "outbox".inbox_pruned p where p.consumer = p_consumer and p.up_to = '-infinity';
+end
+$$;
+revoke all on function "outbox".inbox_requeue_undo_accept(p_consumer text, p_id uuid) from public;
+
+create or replace function "outbox".inbox_requeue_dead_letter(
+    p_consumer text, p_id uuid, p_copy uuid, p_topic text, p_partition integer, p_offset bigint,
+    p_key bytea, p_payload bytea, p_content_type text, p_headers jsonb, p_attempts integer,
+    p_error text, p_blocks boolean
+) returns void
+language plpgsql volatile
+as $$
+begin
+    delete from "outbox".inbox_dead d
+     where d.consumer = p_consumer and d.message_id = p_id
+       and (d.headers ? 'outbox-blocks-key'
+            or (d.topic, d."partition", d."offset") = (p_topic, p_partition, p_offset));
+    insert into "outbox".inbox_dead
+        (consumer, message_id, topic, "partition", "offset", key, payload, content_type, headers,
+         attempts, error)
+    values
+        (p_consumer, p_id, p_topic, p_partition, p_offset, p_key, coalesce(p_payload, ''),
+         p_content_type,
+         case when p_blocks then p_headers || '{"outbox-blocks-key": "true"}'
+              else p_headers - 'outbox-blocks-key' end,
+         p_attempts, p_error);
+    insert into "outbox".inbox_final values (p_consumer, p_id, p_copy);
+end
+$$;
+revoke all on function "outbox".inbox_requeue_dead_letter(p_consumer text, p_id uuid, p_copy uuid, p_topic text, p_partition integer, p_offset bigint, p_key bytea, p_payload bytea, p_content_type text, p_headers jsonb, p_attempts integer, p_error text, p_blocks boolean) from public;
+
+create or replace function "outbox".inbox_requeue_schedule(
+    p_consumer text, p_lane uuid, p_position bigint, p_committed boolean, p_trouble text,
+    p_has_no_error boolean, p_retry_ms bigint,
+    out lane_position bigint, out is_first boolean, out since timestamptz, out due timestamptz
+)
+language plpgsql volatile
+as $$
+declare
+    first bigint;
+begin
+    lane_position := ("outbox".inbox_reserve(p_consumer, array[p_lane], (p_position is null)::integer))[1];
+    lane_position := coalesce(p_position, lane_position);
+    select h.position,
+           case when l.head = lane_position
+                     and (l.trouble = p_trouble or (l.trouble, p_trouble) = ('retrying', 'exhausting'))
+                then l.trouble_since else clock_timestamp() end
+      into first, since
+      from "outbox".inbox_lane_of(p_consumer, p_lane) l
+      left join lateral "outbox".inbox_rows(p_consumer, p_lane, l.head, 1) h on true;
+    if p_committed and p_position is null then
+        lane_position := coalesce(first - 1, lane_position);
+    end if;
+    is_first := first is null or lane_position <= first;
+    -- A postponed message that follows another one waits with it.
+    if p_trouble is not null and (is_first or p_trouble not in ('postponed', 'unavailable')) then
+        due := clock_timestamp() + make_interval(secs => case
+            when p_has_no_error then 1
+            when p_trouble = 'unavailable'
+            then least(30, greatest(1, extract(epoch from clock_timestamp() - since) / 2))
+            else greatest(0, least(p_retry_ms, 1e12)) / 1000.0 end);
+    end if;
+end
+$$;
+revoke all on function "outbox".inbox_requeue_schedule(p_consumer text, p_lane uuid, p_position bigint, p_committed boolean, p_trouble text, p_has_no_error boolean, p_retry_ms bigint, out lane_position bigint, out is_first boolean, out since timestamptz, out due timestamptz) from public;
+
+create or replace function "outbox".inbox_requeue_update_lane(
+    p_consumer text, p_lane uuid, p_position bigint, p_is_first boolean, p_trouble text,
+    p_since timestamptz
+) returns void
+language plpgsql volatile
+as $$
+begin
+    if p_is_first then
+        update "outbox".inbox_lane l
+           set head = p_position, trouble = p_trouble,
+               trouble_since = case when p_trouble is not null then p_since end,
+               ready_at = case when p_trouble is null then l.ready_at end
+         where l.consumer = p_consumer and l.lane = p_lane;
+    end if;
+    if p_trouble is null or not p_is_first then
+        perform "outbox".inbox_review(p_consumer, array[p_lane], false);
+    end if;
+end
+$$;
+revoke all on function "outbox".inbox_requeue_update_lane(p_consumer text, p_lane uuid, p_position bigint, p_is_first boolean, p_trouble text, p_since timestamptz) from public;
+
+create or replace function "outbox".erase_inbox_rows(row_consumers text[], ids uuid[], letters bigint[]) returns void
+language plpgsql volatile
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    consumers text[];
+    lanes uuid[];
+begin
+    -- inbox_final keeps the broker's copy of a deferred message from being applied.
+    with dropped as (
+        delete from "outbox".inbox_deferred d
+         using unnest(row_consumers, ids, letters) f (consumer, id, letter)
+         where d.consumer = f.consumer collate "C" and d.message_id = f.id
+           and (f.letter is null or d.blocked)
+        returning d.consumer, d.message_id, d.copy, d.lane),
+    final as (
+        insert into "outbox".inbox_final select d.consumer, d.message_id, d.copy from dropped d
+            on conflict do nothing)
+    select array_agg(d.consumer), array_agg(d.lane) into consumers, lanes from dropped d;
+    delete from "outbox".inbox_dead d where d.id = any (letters);
+    perform "outbox".inbox_release(f.consumer, null, array_agg(f.lane))
+       from unnest(consumers, lanes) f (consumer, lane) group by f.consumer order by f.consumer;
+end
+$$;
+revoke all on function "outbox".erase_inbox_rows(row_consumers text[], ids uuid[], letters bigint[]) from public;
+
+create or replace function "outbox".erase(subjects jsonb, dry_run boolean default false) returns jsonb
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set row_security = off
+set jit = off
+set plan_cache_mode = force_custom_plan
+as $$
+declare
+    s constant record := "outbox".erase_subjects(subjects);
+    stores constant text[] :=
+        coalesce(subjects ->> 'store', (select n.name from "outbox".store_name n), current_database())
+        || "outbox".erase_texts('inbox_stores', subjects -> 'inbox_stores');
+    renamed constant text[] := "outbox".erase_patterns('inbox_topics', subjects -> 'inbox_topics');
+    captured constant text[] := array(
+        select format('%I.%I', c.table_schema, c.table_name) from "outbox".captures() c
+         where c.table_oid is not null order by 1);
+    waiting record;
+    messages record;
+    inbox record;
+    failed_since timestamptz;
+    unsent bigint := 0;
+    prepared uuid[];
+    edits bigint;
+    counts jsonb;
+begin
+    if dry_run is null then
+        perform "outbox".refuse('dry_run is null: pass true or false');
+    elsif not dry_run and current_setting('transaction_isolation') <> 'read committed' then
+        raise exception using errcode = '25000',
+            message = format('erase needs read committed, but this transaction is %s',
+                             current_setting('transaction_isolation')),
+            hint = 'Call it in a transaction of its own.';
+    end if;
+
+    -- Timers and prepared messages come first: one that becomes a message meanwhile is found below.
+    with hit as materialized (
+        select * from "outbox".erase_in_store('{timer,prepared}', s.wanted, s.header_names, s.patterns))
+    select array(select f.name from hit f where f.place = 'timer' and not f.is_tombstone) as timer_names,
+           array(select f.id from hit f where f.place = 'timer' and not f.is_tombstone) as timer_ids,
+           array(select f.id from hit f where f.place = 'prepared' and not f.is_tombstone) as prepared,
+           (select count(*) from hit f where f.is_tombstone) as tombstones,
+           array(select distinct unnest(f.subjects) from hit f) as matched
+      into waiting;
+    if not dry_run then
+        delete from "outbox".timer t using unnest(waiting.timer_names, waiting.timer_ids) f (name, id)
+         where t.name = f.name collate "C" and t.id = f.id;
+        perform from "outbox".prepared p where p.id = any (waiting.prepared) order by p.id for update;
+    end if;
+
+    -- A tombstone erases the broker's copy, so it stays until it is sent.
+    with hit as materialized (
+        select * from "outbox".erase_in_store('{message}', s.wanted, s.header_names, s.patterns)),
+    spared as materialized (
+        select w.seq from "outbox".erase_unsent(array(select f.seq from hit f where f.is_tombstone)) w
+        union
+        select f.seq from hit f
+         where f.is_tombstone and not exists (select from "outbox".route r where f.topic like r.like_pattern))
+    select coalesce(array_agg(distinct f.seq), '{}') as seqs, coalesce(array_agg(distinct f.id), '{}') as ids,
+           (select count(*) from spared) as tombstones,
+           array(select distinct unnest(h.subjects) from hit h) as matched
+      into messages
+      from hit f where not exists (select from spared k where k.seq = f.seq);
+    prepared := array(select unnest(waiting.prepared)
+                      union select p.id from "outbox".prepared p where p.id = any (messages.ids));
+    select count(*) into edits from "outbox".edited e where e.seq = any (messages.seqs);
+
+    with hit as materialized (
+        select * from "outbox".erase_in_inbox(
+            s.wanted, s.header_names, case when s.patterns = '{}' then '{}' else s.patterns || renamed end,
+            stores, messages.ids))
+    select count(*) filter (where f.verdict = 'erase') as erased,
+           array_agg(f.letter) filter (where f.verdict = 'erase') as letters,
+           array_agg(f.consumer) filter (where f.verdict = 'erase') as consumers,
+           array_agg(f.id) filter (where f.verdict = 'erase') as ids,
+           count(*) filter (where f.verdict = 'tombstone') as tombstones,
+           count(*) filter (where f.verdict = 'topic') as other_topics,
+           count(*) filter (where f.verdict = 'store') as other_stores,
+           coalesce(array_agg(distinct f.store) filter (where f.verdict = 'store'), '{}') as store_names,
+           array(select distinct unnest(h.subjects) from hit h where h.verdict in ('erase', 'tombstone')) as matched
+      into inbox from hit f;
+
+    if dry_run then
+        select count(distinct w.seq) into unsent from "outbox".erase_unsent(messages.seqs) w;
+    else
+        update "outbox".prepared p
+           set key = null, payload = '', headers = null, content_type = null, last_answer = null,
+               state = case p.state when 'prepared' then 'rolled_back' else p.state end,
+               decided_at = coalesce(p.decided_at, clock_timestamp())
+         where p.id = any (prepared);
+
+        -- An audit record does not name the messages of a repair, so any later one may quote these.
+        failed_since := least(
+            (select min(d.dead_at) from "outbox".inbox_dead d where d.id = any (inbox.letters)),
+            (select min(m.created_at)
+               from (select seq, id, created_at from "outbox".message where seq = any (messages.seqs)
+                     union all
+                     select seq, id, created_at from "outbox".kept where seq = any (messages.seqs)) m
+              where m.seq in (select a.seq from "outbox".attempt a
+                              union all select e.seq from "outbox".edited e
+                              union all select d.seq from "outbox".delivery d where d.last_error is not null)
+                 or m.id in (select f.message_id from "outbox".inbox_final f)));
+        update "outbox".audit a set detail = null where a.detail is not null and a.at >= failed_since;
+
+        perform "outbox".erase_inbox_rows(inbox.consumers, inbox.ids, inbox.letters);
+        perform "outbox".erase_leftovers();
+        if messages.seqs <> '{}' then
+            unsent := "outbox".erase_messages(messages.seqs);
+        end if;
+        perform "outbox".note_decision('erase',
+            format('unsent %s, timers %s, prepared %s, edits %s, dead letters %s',
+                   unsent, cardinality(waiting.timer_ids), cardinality(prepared), edits, inbox.erased),
+            cardinality(messages.seqs));
+    end if;
+    counts := jsonb_build_object(
+        'messages', cardinality(messages.seqs), 'unsent', unsent, 'timers', cardinality(waiting.timer_ids),
+        'prepared', cardinality(prepared), 'edits', edits, 'dead_letters', inbox.erased,
+        'tombstones', waiting.tombstones + messages.tombstones + inbox.tombstones,
+        'other_stores', inbox.other_stores, 'other_topics', inbox.other_topics,
+        'captured_tables', cardinality(captured));
+    if subjects @> '{"details": true}' then
+        return counts || jsonb_build_object('details', jsonb_build_object(
+            'store', stores[1], 'other_stores', inbox.store_names, 'captured_tables', captured,
+            'message_ids', case when dry_run then messages.ids else '{}' end,
+            'matched', array(
+                select distinct case when starts_with(t, 'b')
+                                     then 'k' || convert_from(decode(substr(t, 2), 'hex'), 'UTF8') else t end
+                  from unnest(waiting.matched || messages.matched || inbox.matched) t)));
+    end if;
+    return counts;
+end
 $$;
 
 create or replace function "outbox".set_up_relay() returns void
@@ -19245,8 +21320,33 @@ begin
 end
 $$;
 
+-- These functions run with their caller's privileges, and now call steps. No outbox role may call
+-- them, but a role that was granted one of them directly needs its steps too.
+do $$
+declare
+    statement text;
+begin
+    for statement in
+        select format('grant execute on function %I.%I to %s', 'outbox', step,
+                      case a.grantee when 0 then 'public' else a.grantee::regrole::text end)
+          from (values
+              ('inbox_add', array['inbox_add_classify', 'inbox_add_expiries', 'inbox_add_insert',
+                                  'inbox_add_unblock', 'inbox_reference_copy', 'inbox_reference_count',
+                                  'inbox_reference_id', 'inbox_reference_lane', 'inbox_verdict']),
+              ('inbox_claim_one', array['inbox_verdict']),
+              ('inbox_pick', array['inbox_pick_ready', 'inbox_pick_retries']),
+              ('inbox_sweep', array['inbox_sweep_empty_lanes', 'inbox_sweep_stuck_lanes'])) f (name, steps)
+          join pg_proc p on p.proname = f.name and p.pronamespace = '"outbox"'::regnamespace,
+               aclexplode(p.proacl) a, unnest(f.steps) step
+         where a.grantee <> p.proowner
+    loop
+        execute statement;
+    end loop;
+end
+$$;
+
 insert into "outbox"._additive_migrations (version, description, success, checksum, execution_time)
-values (30, 'changes', true, decode('e816fa1d1064badc7d90107146f80bc1418891da9d7ac7fd2e5046f890d994255f38e377012a426924dd4a714bccd4c1', 'hex'), 0);
+values (30, 'changes', true, decode('37e82f64db12c7f7f3ebf8081c6079330e6f8e9b9b9c55aeda7fa68162672375a2d84283ca630b80d5dede922b152bb4', 'hex'), 0);
 $outbox_step$)
     ) s(version, statements)
      where case installed when 0 then s.version = 0 else s.version > installed end order by s.version

@@ -259,6 +259,254 @@ begin
 end
 $$;
 
+create or replace function {schema}.inbox_claim(
+    p_consumer text, p_references text, p_attempts integer, p_started boolean, p_timeout_ms bigint
+) returns text
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+set lock_timeout = '2s'
+as $$
+declare
+    packed constant bytea := decode(p_references, 'hex');
+    messages constant integer := {schema}.inbox_reference_count(packed);
+    ids uuid[];
+    lanes uuid[];
+    -- Each message is either new or a duplicate, so the insert into the inbox decides.
+    is_plain boolean := false;
+    verdicts text;
+    ignored text;
+begin
+    ignored := {schema}.inbox_authorize(p_consumer);
+    if (messages > 0 and {schema}.inbox_references_are_complete(packed)) is not true then
+        raise exception using errcode = '22023', message = 'a reference has 96 hex digits';
+    end if;
+    if current_setting('synchronous_commit') = 'off' then
+        ignored := set_config('synchronous_commit', 'local', true);
+    end if;
+    if p_timeout_ms > 0 and current_setting('statement_timeout') = '0' then
+        ignored := set_config('statement_timeout', (least(p_timeout_ms, 2e9) + 1000)::text, true);
+    end if;
+    if p_timeout_ms > 0 and current_setting('idle_in_transaction_session_timeout') = '0' then
+        ignored := set_config('idle_in_transaction_session_timeout',
+                              (least(p_timeout_ms, 2e9) + 30000)::text, true);
+    end if;
+    for n in 1..messages loop
+        ids[n] := {schema}.inbox_reference_id(packed, n);
+        lanes[n] := {schema}.inbox_reference_lane(packed, n);
+    end loop;
+
+    if p_attempts is null and not p_started then
+        -- From the broker: no key may have a queued message, and no message a dead-lettered copy.
+        is_plain := not exists (
+            select from generate_series(1, messages) n
+             where (select k.waits from {schema}.inbox_key_waits(p_consumer, ids[n], lanes[n]) k)
+                or (select true from {schema}.inbox_final f
+                     where f.consumer = p_consumer and f.message_id = ids[n] limit 1));
+    elsif messages = 1 and not p_started then
+        -- From the queue: the message must be the first of its lane.
+        -- A row without an error has never failed, so no dead letter or lane needs attention.
+        delete from {schema}.inbox_deferred where ctid = (
+            select d.ctid from {schema}.inbox_deferred d
+             where d.consumer = p_consumer and d.message_id between ids[1] and ids[1]
+               and d.attempts = p_attempts and d.error is null and d.due_at is null and not d.blocked
+               and d.position = (
+                   select h.position from {schema}.inbox_deferred h
+                    where h.consumer = p_consumer and h.lane = d.lane and h.position >= (
+                          select l.head from {schema}.inbox_lane l where l.consumer = p_consumer and l.lane = d.lane)
+                    order by h.position limit 1)
+             order by d.message_id limit 1 for update skip locked);
+        is_plain := found;
+    elsif not p_started then
+        is_plain := {schema}.inbox_claim_dequeue_batch(p_consumer, ids, lanes, p_attempts);
+    end if;
+
+    if not is_plain then
+        verdicts := {schema}.inbox_claim_each(p_consumer, packed, ids, lanes, p_attempts, p_started);
+    elsif messages > 1 then
+        verdicts := {schema}.inbox_claim_accept_batch(p_consumer, ids);
+    else
+        insert into {schema}.inbox (consumer, message_id) values (p_consumer, ids[1])
+            on conflict on constraint inbox_pkey do nothing;
+        verdicts := case when found then {schema}.inbox_verdict('apply')
+                         else {schema}.inbox_verdict('duplicate') end;
+    end if;
+    return verdicts || ' ' || coalesce(pg_current_xact_id_if_assigned()::text, '0');
+end
+$$;
+
+create or replace function {schema}.inbox_claim_dequeue_batch(
+    p_consumer text, p_ids uuid[], p_lanes uuid[], p_attempts integer
+) returns boolean
+language plpgsql volatile
+as $$
+declare
+    messages constant integer := cardinality(p_ids);
+    queued tid[];
+    is_plain boolean;
+begin
+    -- The batch must have the first messages of each of its lanes, in their order.
+    queued := array(
+        select d.tid
+          from (select m.lane, array_agg(m.id order by m.n)
+                  from unnest(p_lanes, p_ids) with ordinality m (lane, id, n) group by m.lane) b (lane, ids),
+               lateral {schema}.inbox_lane_of(p_consumer, b.lane) l,
+               lateral (select h.tid, h.message_id, row_number() over ()
+                          from {schema}.inbox_rows(p_consumer, b.lane, l.head, cardinality(b.ids)) h
+                       ) d (tid, id, nth)
+         where d.id = b.ids[d.nth]);
+    is_plain := cardinality(queued) = messages and messages = (
+        select count(*) from (
+            select from {schema}.inbox_deferred d
+             where d.ctid = any (queued) and d.attempts = p_attempts and d.error is null
+               and d.due_at is null and not d.blocked for update skip locked) locked);
+    if is_plain then
+        delete from {schema}.inbox_deferred d where d.ctid = any (queued);
+    end if;
+    return is_plain;
+end
+$$;
+revoke all on function {schema}.inbox_claim_dequeue_batch(p_consumer text, p_ids uuid[], p_lanes uuid[], p_attempts integer) from public;
+
+create or replace function {schema}.inbox_claim_accept_batch(p_consumer text, p_ids uuid[]) returns text
+language plpgsql volatile
+as $$
+declare
+    messages constant integer := cardinality(p_ids);
+    stored uuid[];
+    verdicts text := '';
+begin
+    -- In a fixed order, transactions with the same ids wait for each other without a deadlock.
+    with accepted as (
+        insert into {schema}.inbox (consumer, message_id)
+        select p_consumer, id from unnest(p_ids) id order by id
+            on conflict on constraint inbox_pkey do nothing
+        returning message_id)
+    select array(select message_id from accepted) into stored;
+    if cardinality(stored) = messages then
+        return repeat({schema}.inbox_verdict('apply'), messages);
+    end if;
+    for n in 1..messages loop
+        verdicts := verdicts || case
+            when p_ids[n] = any (stored) and array_position(p_ids, p_ids[n]) = n
+            then {schema}.inbox_verdict('apply') else {schema}.inbox_verdict('duplicate') end;
+    end loop;
+    return verdicts;
+end
+$$;
+revoke all on function {schema}.inbox_claim_accept_batch(p_consumer text, p_ids uuid[]) from public;
+
+create or replace function {schema}.inbox_claim_each(
+    p_consumer text, p_references bytea, p_ids uuid[], p_lanes uuid[], p_attempts integer,
+    p_started boolean
+) returns text
+language plpgsql volatile
+as $$
+declare
+    -- The later messages of these lanes must not overtake the deferred one.
+    deferred_lanes uuid[] := '{}';
+    verdict text;
+    verdicts text := '';
+begin
+    for n in 1..cardinality(p_ids) loop
+        verdict := {schema}.inbox_claim_one(
+            p_consumer, p_ids[n], {schema}.inbox_reference_copy(p_references, n), p_lanes[n],
+            p_attempts, p_started, p_lanes[n] = any (deferred_lanes));
+        verdicts := verdicts || verdict;
+        if verdict = {schema}.inbox_verdict('defer') then
+            deferred_lanes := deferred_lanes || p_lanes[n];
+        elsif p_started and (p_attempts is null or verdict <> {schema}.inbox_verdict('waiting')) then
+            delete from {schema}.inbox_started s
+             where s.consumer = p_consumer and s.message_id = p_ids[n]
+               and (s.interrupted = 0 or verdict <> {schema}.inbox_verdict('waiting'));
+        end if;
+    end loop;
+    return verdicts;
+end
+$$;
+revoke all on function {schema}.inbox_claim_each(p_consumer text, p_references bytea, p_ids uuid[], p_lanes uuid[], p_attempts integer, p_started boolean) from public;
+
+create or replace function {schema}.inbox_claim_one(
+    p_consumer text, p_id uuid, p_copy uuid, p_lane uuid, p_attempts integer, p_started boolean,
+    p_follows boolean
+) returns text
+language plpgsql volatile
+as $$
+declare
+    own record;
+    its_lane record;
+    is_new boolean;
+begin
+    if p_attempts is null then
+        if exists (select from {schema}.inbox_applied(p_consumer, p_id)) then
+            return {schema}.inbox_verdict('duplicate');
+        elsif exists (select from {schema}.inbox_final f
+                       where f.consumer = p_consumer and f.message_id = p_id and f.copy = p_copy)
+        then
+            return {schema}.inbox_verdict('dead_lettered');
+        end if;
+        select d.lane, d.position, d.blocked, d.due_at into own from {schema}.inbox_queued(p_consumer, p_id) d;
+        if not own.blocked then
+            return {schema}.inbox_verdict('waiting');
+        end if;
+    else
+        select d.lane, d.position, d.blocked, d.due_at into own from {schema}.inbox_deferred d
+         where d.consumer = p_consumer and d.message_id between p_id and p_id and d.attempts = p_attempts
+           and not d.blocked
+         order by d.message_id limit 1 for update skip locked;
+        if not found then
+            return {schema}.inbox_verdict('waiting');
+        end if;
+    end if;
+    -- A postponed message keeps its number of attempts, so only the time shows that a job is outdated.
+    select l.head is not null and l.ready_at is null as is_parked,
+           (select h.position from {schema}.inbox_rows(p_consumer, coalesce(own.lane, p_lane), l.head, 1) h)
+               < coalesce(own.position, 9223372036854775807)
+           or l.trouble in ('postponed', 'unavailable') and l.ready_at is null
+              and own.due_at > clock_timestamp()
+           -- A broker's reference names no store. inbox_requeue finds the message's own lane.
+           or own.lane is null and exists (select from {schema}.inbox_key_waits(p_consumer, p_id, p_lane))
+           as must_wait
+      into its_lane
+      from (select) one left join {schema}.inbox_lane_of(p_consumer, coalesce(own.lane, p_lane)) l on true;
+    if p_follows or its_lane.must_wait then
+        if p_attempts is null then
+            return {schema}.inbox_verdict('defer');
+        end if;
+        -- It does not run now, so a later crash must not count against it.
+        delete from {schema}.inbox_started s where s.consumer = p_consumer and s.message_id = p_id;
+        return {schema}.inbox_verdict('waiting');
+    end if;
+    if p_started then
+        if exists (select from {schema}.inbox_started s
+                    where s.consumer = p_consumer and s.message_id = p_id and s.interrupted > 0)
+        then
+            return {schema}.inbox_verdict('defer');
+        end if;
+    end if;
+    insert into {schema}.inbox (consumer, message_id) values (p_consumer, p_id)
+        on conflict on constraint inbox_pkey do nothing;
+    is_new := found;
+    if own.position is not null then
+        if its_lane.is_parked then
+            -- No fetch returned this message: it is a broker's copy of a letter that blocks its key.
+            update {schema}.inbox_lane l set ready_at = clock_timestamp()
+             where l.consumer = p_consumer and l.lane = own.lane;
+        end if;
+        delete from {schema}.inbox_deferred d
+         where (d.consumer, d.message_id, d.lane, d.position) = (p_consumer, p_id, own.lane, own.position);
+        delete from {schema}.inbox_dead d
+         where d.consumer = p_consumer and d.message_id = p_id and d.headers ? 'outbox-blocks-key';
+    end if;
+    return case when is_new then {schema}.inbox_verdict('apply')
+                else {schema}.inbox_verdict('duplicate') end;
+end
+$$;
+
 create or replace function {schema}.inbox_authorize(p_consumer text) returns boolean
 language plpgsql volatile
 set search_path = pg_catalog, pg_temp
@@ -293,6 +541,419 @@ begin
              where not {schema}.inbox_may_read(d.login) limit 1);
 end
 $$;
+
+create or replace function {schema}.inbox_start(
+    p_consumer text, p_references text, p_run uuid, p_alone boolean
+) returns void
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    packed constant bytea := decode(p_references, 'hex');
+    messages constant integer := {schema}.inbox_reference_count(packed);
+begin
+    perform {schema}.inbox_authorize(p_consumer);
+    perform set_config('synchronous_commit', 'off', true);
+    insert into {schema}.inbox_started as s (consumer, message_id, run, alone)
+    select distinct p_consumer, {schema}.inbox_reference_id(packed, n), p_run, p_alone
+      from generate_series(1, messages) n order by 2
+        on conflict on constraint inbox_started_pkey do update
+       set interrupted = greatest(s.interrupted,
+               case when s.run = excluded.run then 0 when s.alone then 2 else 1 end),
+           run = excluded.run, alone = excluded.alone, started_at = clock_timestamp();
+end
+$$;
+
+create or replace function {schema}.inbox_verdict(p_name text) returns text
+language sql immutable parallel safe
+as $$
+    select case p_name
+        when 'apply' then 'a'
+        when 'duplicate' then 'd'
+        when 'dead_lettered' then 'f'
+        when 'defer' then 's'
+        when 'waiting' then 'w'
+        when 'unblock' then 'b'
+    end
+$$;
+revoke all on function {schema}.inbox_verdict(p_name text) from public;
+
+create or replace function {schema}.inbox_references_are_complete(p_references bytea) returns boolean
+language sql immutable parallel safe
+as $$
+    select length(p_references) % 48 = 0
+$$;
+revoke all on function {schema}.inbox_references_are_complete(p_references bytea) from public;
+
+create or replace function {schema}.inbox_reference_count(p_references bytea) returns integer
+language sql immutable parallel safe
+as $$
+    select (length(p_references) + 47) / 48
+$$;
+revoke all on function {schema}.inbox_reference_count(p_references bytea) from public;
+
+create or replace function {schema}.inbox_reference_id(p_references bytea, p_n integer) returns uuid
+language sql immutable parallel safe
+as $$
+    select encode(substr(p_references, (p_n - 1) * 48 + 1, 16), 'hex')::uuid
+$$;
+revoke all on function {schema}.inbox_reference_id(p_references bytea, p_n integer) from public;
+
+create or replace function {schema}.inbox_reference_copy(p_references bytea, p_n integer) returns uuid
+language sql immutable parallel safe
+as $$
+    select encode(substr(p_references, (p_n - 1) * 48 + 17, 16), 'hex')::uuid
+$$;
+revoke all on function {schema}.inbox_reference_copy(p_references bytea, p_n integer) from public;
+
+create or replace function {schema}.inbox_reference_lane(p_references bytea, p_n integer) returns uuid
+language sql immutable parallel safe
+as $$
+    select encode(substr(p_references, (p_n - 1) * 48 + 33, 16), 'hex')::uuid
+$$;
+revoke all on function {schema}.inbox_reference_lane(p_references bytea, p_n integer) from public;
+
+create or replace function {schema}.inbox_held_lane(p_lanes bytea, p_n integer) returns uuid
+language sql immutable parallel safe
+as $$
+    select encode(substr(p_lanes, (p_n - 1) * 16 + 1, 16), 'hex')::uuid
+$$;
+revoke all on function {schema}.inbox_held_lane(p_lanes bytea, p_n integer) from public;
+
+create or replace function {schema}.inbox_heartbeat(
+    p_consumer text, p_instance text, p_event text, p_lost bigint
+) returns boolean
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+as $$
+declare
+    inherited integer;
+    scan_from constant timestamptz := {schema}.inbox_ready_from(p_consumer);
+    previous constant timestamptz := (select p.seen_at from {schema}.inbox_process p
+                                       where p.consumer = p_consumer and p.instance = p_instance);
+begin
+    perform {schema}.inbox_authorize(p_consumer);
+    if (p_event in ('start', 'alive', 'progress', 'stop') and octet_length(p_instance) <= 63
+        and p_lost >= 0) is not true
+    then
+        raise exception using errcode = '22023', message = 'invalid event, instance or count',
+            hint = 'the events are start, alive, progress and stop, and an instance has at most 63 bytes';
+    end if;
+    inherited := {schema}.inbox_heartbeat_detect_crashes(p_consumer, p_instance, p_event);
+    perform {schema}.inbox_heartbeat_record(p_consumer, p_instance, p_event, p_lost, inherited);
+    if p_event = 'start' then
+        perform {schema}.inbox_heartbeat_prune(p_consumer);
+    elsif p_event = 'stop' then
+        -- Its last report would keep ageing. The lack of reports shows that no process reads.
+        update {schema}.inbox_consumer c set waits_since = null
+         where c.consumer = p_consumer and c.instance = p_instance;
+    end if;
+    perform {schema}.inbox_sweep(p_consumer, coalesce(previous, now()));
+    perform {schema}.inbox_heartbeat_report_age(p_consumer, p_instance, scan_from);
+    perform {schema}.inbox_heartbeat_report_count(p_consumer, p_instance, scan_from);
+    return exists (select from {schema}.inbox_process p
+                    where p.consumer = p_consumer
+                      and p.crashed_at > clock_timestamp() - interval '3 minutes');
+end
+$$;
+
+create or replace function {schema}.inbox_heartbeat_detect_crashes(
+    p_consumer text, p_instance text, p_event text
+) returns integer
+language plpgsql volatile
+as $$
+declare
+    inherited integer;
+begin
+    with silent as (
+        select p.instance, p.restarts from {schema}.inbox_process p
+         where p.consumer = p_consumer and p.instance <> p_instance and p.running
+           and p.seen_at < clock_timestamp() - interval '1 minute'
+           for update skip locked),
+    ended as (
+        update {schema}.inbox_process p
+           set running = false, crashed_at = clock_timestamp(),
+               restarts = case when p_event = 'start' then 0 else p.restarts end
+          from silent s where p.consumer = p_consumer and p.instance = s.instance)
+    select max(s.restarts) + 1 into inherited from silent s;
+    return inherited;
+end
+$$;
+revoke all on function {schema}.inbox_heartbeat_detect_crashes(p_consumer text, p_instance text, p_event text) from public;
+
+create or replace function {schema}.inbox_heartbeat_record(
+    p_consumer text, p_instance text, p_event text, p_lost bigint, p_inherited integer
+) returns void
+language plpgsql volatile
+as $$
+begin
+    insert into {schema}.inbox_process (consumer, instance) values (p_consumer, p_instance)
+        on conflict on constraint inbox_process_pkey do nothing;
+    update {schema}.inbox_process p
+       set restarts = case p_event
+               when 'start' then greatest(p.restarts + p.running::integer, p_inherited)
+               when 'alive' then p.restarts else 0 end,
+           crashed_at = case when p_event = 'start' and p.running then clock_timestamp()
+                             else p.crashed_at end,
+           lost = case when p.lost_at > clock_timestamp() - interval '1 day' then p.lost else 0 end
+                  + least(p_lost, 1e15),
+           lost_at = case when p_lost > 0 then clock_timestamp() else p.lost_at end,
+           running = p_event <> 'stop', seen_at = clock_timestamp()
+     where p.consumer = p_consumer and p.instance = p_instance;
+end
+$$;
+revoke all on function {schema}.inbox_heartbeat_record(p_consumer text, p_instance text, p_event text, p_lost bigint, p_inherited integer) from public;
+
+create or replace function {schema}.inbox_heartbeat_prune(p_consumer text) returns void
+language plpgsql volatile
+as $$
+begin
+    delete from {schema}.inbox_process where ctid = any (array(
+        select p.ctid from {schema}.inbox_process p
+         where p.consumer = p_consumer and p.seen_at < clock_timestamp() - interval '1 day'
+           and not p.running for update skip locked));
+    delete from {schema}.inbox_started where ctid = any (array(
+        select s.ctid from {schema}.inbox_started s
+         where s.consumer = p_consumer and s.started_at < clock_timestamp() - interval '1 day'
+           for update skip locked));
+end
+$$;
+revoke all on function {schema}.inbox_heartbeat_prune(p_consumer text) from public;
+
+create or replace function {schema}.inbox_heartbeat_report_age(
+    p_consumer text, p_instance text, p_from timestamptz
+) returns void
+language plpgsql volatile
+as $$
+declare
+    oldest timestamptz;
+begin
+    select min(h.created_at) into oldest
+      from {schema}.inbox_sample(p_consumer, p_from, 1000) l,
+           lateral {schema}.inbox_rows(p_consumer, l.lane, l.head, 1) h;
+    if oldest is not null then
+        update {schema}.inbox_consumer c set waits_since = least(c.waits_since, oldest)
+         where c.consumer = p_consumer and c.instance = p_instance;
+    end if;
+end
+$$;
+revoke all on function {schema}.inbox_heartbeat_report_age(p_consumer text, p_instance text, p_from timestamptz) from public;
+
+create or replace function {schema}.inbox_heartbeat_report_count(
+    p_consumer text, p_instance text, p_from timestamptz
+) returns void
+language plpgsql volatile
+as $$
+declare
+    queued bigint := 0;
+begin
+    if exists (select from {schema}.inbox_fence f where f.consumer = p_consumer)
+       and exists (select from {schema}.inbox_consumer c
+                    where c.consumer = p_consumer and c.instance = p_instance and c.waiting is null)
+    then
+        if not exists (select from {schema}.inbox_process p
+                        where p.consumer = p_consumer and p.instance < p_instance and p.running
+                          and p.seen_at > clock_timestamp() - interval '30 seconds')
+        then
+            select g.waiting into queued from {schema}.inbox_figures(p_consumer, p_from) g;
+            update {schema}.inbox_consumer set waiting = 0 where ctid = any (array(
+                select c.ctid from {schema}.inbox_consumer c
+                 where c.consumer = p_consumer and c.waiting > 0 for update skip locked));
+        end if;
+        update {schema}.inbox_consumer c set waiting = queued
+         where c.consumer = p_consumer and c.instance = p_instance;
+    end if;
+end
+$$;
+revoke all on function {schema}.inbox_heartbeat_report_count(p_consumer text, p_instance text, p_from timestamptz) from public;
+
+create or replace function {schema}.inbox_sweep(p_consumer text, p_since timestamptz) returns void
+language plpgsql volatile
+as $$
+declare
+    lanes_max constant integer := 1000;
+    start constant uuid := gen_random_uuid();
+    ready_from constant timestamptz := {schema}.inbox_ready_from(p_consumer);
+    is_clean constant boolean := {schema}.inbox_is_clean();
+    late_from constant timestamptz :=
+        case when is_clean then '-infinity' else p_since - interval '30 seconds' end;
+    wrong uuid[];
+begin
+    -- Lanes that were committed after scans had moved past their ready_at.
+    update {schema}.inbox_lane set ready_at = clock_timestamp() where ctid = any (array(
+        select l.ctid from {schema}.inbox_lane l
+         where l.consumer = p_consumer and l.ready_at < ready_from and l.ready_at >= late_from
+         order by l.ready_at limit 10 * lanes_max for update skip locked));
+    -- The newest lease stays for its ready_from.
+    delete from {schema}.inbox_lease where ctid = any (array(
+        select s.ctid from {schema}.inbox_lease s
+         where s.consumer = p_consumer
+           and s.ends_at < (select least(n.ends_at, now()) from {schema}.inbox_lease n
+                             where n.consumer = p_consumer order by n.ends_at desc limit 1)
+           for update skip locked));
+    if not is_clean then
+        return;
+    end if;
+    wrong := {schema}.inbox_sweep_stuck_lanes(p_consumer, start, lanes_max);
+    wrong := wrong || {schema}.inbox_sweep_empty_lanes(p_consumer, start, lanes_max);
+    if wrong <> '{}' then
+        perform {schema}.inbox_review(p_consumer, wrong, false);
+    end if;
+end
+$$;
+
+create or replace function {schema}.inbox_sweep_stuck_lanes(p_consumer text, p_start uuid, p_limit integer)
+returns uuid[]
+language plpgsql volatile
+as $$
+declare
+    wrong uuid[];
+    missing uuid[];
+begin
+    with recursive walk (lane, wrapped, n) as (
+        select p_start, false, 0
+        union all
+        select x.lane, w.wrapped or x.lane <= w.lane, w.n + 1
+          from walk w, lateral (select coalesce(
+                   (select d.lane from {schema}.inbox_deferred d
+                     where d.consumer = p_consumer and d.lane > w.lane order by d.lane limit 1),
+                   (select d.lane from {schema}.inbox_deferred d
+                     where d.consumer = p_consumer order by d.lane limit 1)) offset 0) x (lane)
+         where w.n < p_limit and x.lane is not null
+           and not (w.wrapped and (x.lane > p_start or x.lane <= w.lane)))
+    select array_agg(w.lane), array_agg(w.lane) filter (where l.head is null) into wrong, missing
+      from walk w
+      left join lateral {schema}.inbox_lane_of(p_consumer, w.lane) l on true,
+           lateral {schema}.inbox_rows(p_consumer, w.lane, l.head, 1) h
+     where w.n > 0
+       and (l.head is null or l.ready_at is null and case
+                when h.blocked then not exists (select from {schema}.inbox_blocker(p_consumer, h.message_id))
+                else h.due_at is null end);
+    if missing is not null then
+        perform {schema}.inbox_reserve(p_consumer, missing, 0);
+    end if;
+    return wrong;
+end
+$$;
+revoke all on function {schema}.inbox_sweep_stuck_lanes(p_consumer text, p_start uuid, p_limit integer) from public;
+
+create or replace function {schema}.inbox_sweep_empty_lanes(p_consumer text, p_start uuid, p_limit integer)
+returns uuid[]
+language plpgsql volatile
+as $$
+begin
+    return array(
+        select l.lane
+          from ((select l.lane, l.head from {schema}.inbox_lane l
+                  where l.consumer = p_consumer and l.lane > p_start order by l.lane)
+                union all
+                (select l.lane, l.head from {schema}.inbox_lane l
+                  where l.consumer = p_consumer and l.lane <= p_start order by l.lane)
+                limit p_limit) l
+         where not exists (select from {schema}.inbox_rows(p_consumer, l.lane, l.head, 1)));
+end
+$$;
+revoke all on function {schema}.inbox_sweep_empty_lanes(p_consumer text, p_start uuid, p_limit integer) from public;
+
+create or replace function {schema}.inbox_redrive(
+    p_letters bigint[], p_payloads bytea[] default null, p_headers jsonb[] default null
+) returns table (letter bigint, outcome text)
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+set lock_timeout = '10s'
+set timezone = 'UTC'
+as $$
+declare
+    given record;
+    dead record;
+begin
+    if cardinality(p_payloads) <> cardinality(p_letters) or cardinality(p_headers) <> cardinality(p_letters)
+       or exists (select from unnest(p_headers) h
+                   where jsonb_typeof(h) <> 'object'
+                      or jsonb_path_exists(h, 'strict $.* ? (@.type() != "string")', silent => true))
+    then
+        raise exception using errcode = '22023', message = 'invalid payloads or headers',
+            hint = 'pass one element for each letter, and headers as a JSON object whose values are strings';
+    end if;
+    if current_setting('synchronous_commit') = 'off' then
+        perform set_config('synchronous_commit', 'local', true);
+    end if;
+    -- In the order in which inbox_append locks lanes, so that the two cannot deadlock.
+    perform {schema}.inbox_reserve(x.consumer, x.lanes, 0)
+       from (select d.consumer, array_agg(o.lane)
+               from {schema}.inbox_dead d,
+                    lateral {schema}.inbox_letter_lane(d.consumer, d.message_id, d.key, d.headers) o
+              where d.id = any (p_letters) and d.message_id is not null
+              group by d.consumer order by d.consumer) x (consumer, lanes);
+    for given in select * from unnest(p_letters, p_payloads, p_headers) g (id, payload, headers) loop
+        letter := given.id;
+        select d.*, (select o.lane from {schema}.inbox_letter_lane(d.consumer, d.message_id, d.key, d.headers) o)
+               as lane into dead
+          from {schema}.inbox_dead d where d.id = given.id for update;
+        if not found then
+            outcome := 'missing';
+        elsif dead.message_id is null then
+            outcome := 'no_id';
+        elsif not (exists (select from {schema}.inbox_process p where p.consumer = dead.consumer)
+                   or exists (select from {schema}.inbox_fence f where f.consumer = dead.consumer)
+                   or exists (select from {schema}.inbox_final f
+                               where f.consumer = dead.consumer and f.message_id = dead.message_id))
+        then
+            outcome := 'no_reader';
+        else
+            dead.payload := coalesce(given.payload, dead.payload);
+            dead.headers := coalesce(given.headers, dead.headers);
+            outcome := case {schema}.inbox_redrive_add(dead)
+                when {schema}.inbox_verdict('apply') then 'queued'
+                when {schema}.inbox_verdict('duplicate') then 'applied' else 'waiting' end;
+            if outcome <> 'waiting' then
+                delete from {schema}.inbox_dead d where d.id = given.id;
+            end if;
+        end if;
+        if outcome not in ('missing', 'no_id', 'queued') then
+            perform {schema}.inbox_review(dead.consumer, array[dead.lane], false);
+        end if;
+        return next;
+    end loop;
+end
+$$;
+
+create or replace function {schema}.inbox_redrive_add(p_dead record) returns text
+language plpgsql volatile
+as $$
+declare
+    token constant text :=
+        format('%s %s', (extract(epoch from clock_timestamp()) * 1000000)::bigint, p_dead.consumer);
+    headers constant jsonb :=
+        p_dead.headers - 'outbox-blocks-key' || jsonb_build_object('outbox-redrive', token);
+    its_copy constant bytea := substr(sha256(p_dead.payload || convert_to(
+        format(E'\n%s\n%s', headers ->> 'outbox-redelivery', token), 'UTF8')), 1, 16);
+    digits constant text := encode(uuid_send(p_dead.message_id), 'hex');
+    -- A UUID of version 7 starts with its time.
+    enqueued constant timestamptz := least(p_dead.dead_at, case when substr(digits, 13, 1) = '7' then
+        to_timestamp(('x' || left(digits, 12))::bit(48)::bigint / 1000.0) end);
+    envelope constant jsonb := jsonb_build_object(
+        'topic', p_dead.topic, 'content_type', p_dead.content_type,
+        'headers', headers - 'outbox-tombstone', 'raw_headers', null, 'time', enqueued,
+        'tombstone', headers @> '{"outbox-tombstone": "true"}' and p_dead.payload = '');
+begin
+    return {schema}.inbox_add(
+        p_dead.consumer, uuid_send(p_dead.message_id) || its_copy || uuid_send(p_dead.lane),
+        array[p_dead."partition"], array[p_dead."offset"], array[p_dead.key], array[p_dead.payload],
+        array[convert_to(envelope::text, 'UTF8')], array[(extract(epoch from now()) * 1000)::bigint], null);
+end
+$$;
+revoke all on function {schema}.inbox_redrive_add(p_dead record) from public;
 
 create or replace function {schema}.inbox_queues()
 returns table (consumer text, waiting bigint, runnable bigint, oldest_at timestamptz,
@@ -333,6 +994,570 @@ as $$
      order by c.name
 $$;
 
+create or replace function {schema}.inbox_append(
+    p_consumer text, p_incarnation text, p_destination text, p_epoch bigint, p_references text,
+    p_offsets bigint[], p_keys bytea[], p_payloads bytea[], p_envelopes bytea[], p_created_ms bigint[],
+    p_expires_ms bigint[], out outcome text, out epoch bigint, out verdicts text
+)
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+set lock_timeout = '2s'
+as $$
+declare
+    runnable_max constant integer := 10000;
+    packed constant bytea := decode(coalesce(p_references, ''), 'hex');
+    messages constant integer := {schema}.inbox_reference_count(packed);
+    -- A batch of this size is worth an update of the destination's row.
+    is_large constant boolean := messages >= 100;
+    is_recent boolean;
+    its_room bigint;
+    scan_from timestamptz;
+begin
+    if (octet_length(p_consumer) between 1 and 63) is not true then
+        raise exception using errcode = '22023', message = 'consumer must be 1 to 63 bytes long';
+    end if;
+    if not {schema}.inbox_references_are_complete(packed)
+       or messages > 0 and (p_epoch is not null and messages = all (array[
+           cardinality(p_offsets), cardinality(p_keys), cardinality(p_payloads), cardinality(p_envelopes),
+           cardinality(p_created_ms), coalesce(cardinality(p_expires_ms), messages)])) is not true
+    then
+        raise exception using errcode = '22023', message = 'invalid batch',
+            hint = 'pass an epoch, and for each message 96 hex digits and one element of each array';
+    end if;
+    verdicts := '';
+    if p_epoch is not null then
+        perform {schema}.inbox_limit_idle();
+        if current_setting('synchronous_commit') = 'off' then
+            perform set_config('synchronous_commit', 'local', true);
+        end if;
+        -- This locks the row in any case, so an older epoch cannot commit after a newer one.
+        insert into {schema}.inbox_fence as f values (p_consumer, p_incarnation, p_destination, p_epoch)
+            on conflict on constraint inbox_fence_pkey do update set epoch = p_epoch where f.epoch < p_epoch;
+        select f.epoch, f.room, f.appended_at between now() - interval '1 second' and now()
+          into epoch, its_room, is_recent from {schema}.inbox_fence f
+         where f.consumer = p_consumer and f.incarnation = p_incarnation and f.destination = p_destination;
+    end if;
+    if epoch > p_epoch then
+        outcome := 'fenced';
+        return;
+    end if;
+    -- Counting costs as much as a large batch, so these use up the room that the last count found.
+    if (is_large and is_recent and its_room > 0) is not true then
+        scan_from := {schema}.inbox_ready_from(p_consumer);
+        select runnable_max - coalesce(sum(r.size), 0) into its_room
+          from (select l.tail - l.head + 1 from {schema}.inbox_ready(p_consumer, scan_from) l
+                 where l.trouble is null limit runnable_max) r (size);
+    end if;
+    outcome := case when its_room > 0 then 'ok' else 'full' end;
+    if outcome = 'ok' and messages > 0 then
+        verdicts := {schema}.inbox_add(p_consumer, packed, null, p_offsets, p_keys, p_payloads,
+                                       p_envelopes, p_created_ms, p_expires_ms);
+        if is_large or is_recent is not true then
+            update {schema}.inbox_fence f set appended_at = clock_timestamp(), room = its_room - messages
+             where f.consumer = p_consumer and f.incarnation = p_incarnation and f.destination = p_destination;
+        end if;
+    end if;
+end
+$$;
+
+create or replace function {schema}.inbox_add(
+    p_consumer text, p_references bytea, p_partitions integer[], p_offsets bigint[], p_keys bytea[],
+    p_payloads bytea[], p_envelopes bytea[], p_created_ms bigint[], p_expires_ms bigint[]
+) returns text
+language plpgsql volatile
+as $$
+declare
+    messages constant integer := {schema}.inbox_reference_count(p_references);
+    ids uuid[];
+    copies uuid[];
+    lanes uuid[];
+    verdicts text[];
+    positions bigint[] := array_fill(0::bigint, array[messages]);
+    step record;
+begin
+    for n in 1..messages loop
+        ids[n] := {schema}.inbox_reference_id(p_references, n);
+        copies[n] := {schema}.inbox_reference_copy(p_references, n);
+        lanes[n] := {schema}.inbox_reference_lane(p_references, n);
+    end loop;
+    step := {schema}.inbox_add_classify(p_consumer, ids, copies, p_keys, lanes);
+    lanes := step.p_lanes;
+    verdicts := step.verdicts;
+    if {schema}.inbox_verdict('unblock') = any (verdicts) then
+        step := {schema}.inbox_add_unblock(p_consumer, ids, copies, lanes, p_partitions, p_offsets,
+                                           p_keys, p_payloads, p_envelopes, verdicts, positions);
+        verdicts := step.p_verdicts;
+        positions := step.p_positions;
+    end if;
+    if {schema}.inbox_verdict('apply') = any (verdicts) then
+        step := {schema}.inbox_add_insert(p_consumer, ids, copies, lanes, p_partitions, p_offsets, p_keys,
+                                          p_payloads, p_envelopes, p_created_ms, verdicts, positions);
+        verdicts := step.p_verdicts;
+        positions := step.p_positions;
+    end if;
+    if array_remove(p_expires_ms, null) <> '{}' then
+        perform {schema}.inbox_add_expiries(p_consumer, copies, lanes, p_expires_ms, verdicts, positions);
+    end if;
+    return replace(array_to_string(verdicts, ''),
+                   {schema}.inbox_verdict('unblock'), {schema}.inbox_verdict('apply'));
+end
+$$;
+
+create or replace function {schema}.inbox_add_classify(
+    p_consumer text, p_ids uuid[], p_copies uuid[], p_keys bytea[], inout p_lanes uuid[],
+    out verdicts text[]
+)
+language plpgsql volatile
+as $$
+declare
+    known record;
+    n integer;
+begin
+    verdicts := array_fill({schema}.inbox_verdict('apply'), array[coalesce(cardinality(p_ids), 0)]);
+    for known in
+        select m.n::integer, o.lane from unnest(p_lanes, p_keys) with ordinality m (lane, key, n),
+               lateral {schema}.inbox_open_lane(p_consumer, m.lane, m.key) o
+         where o.lane <> m.lane
+    loop
+        p_lanes[known.n] := known.lane;
+    end loop;
+    -- Ids usually grow with time, and one above every known id needs no lookup. The queue is read
+    -- last, because its dead index entries are all below the other two.
+    for known in
+        with finished (newest) as materialized (
+            select greatest((select i.message_id from {schema}.inbox i
+                              where i.consumer = p_consumer order by i.message_id desc limit 1),
+                            (select f.message_id from {schema}.inbox_final f
+                              where f.consumer = p_consumer order by f.message_id desc limit 1),
+                            '00000000-0000-0000-0000-000000000000'))
+        select m.n::integer, q.lane, case
+                   when exists (select from {schema}.inbox_applied(p_consumer, m.id))
+                   then {schema}.inbox_verdict('duplicate')
+                   when (select true from {schema}.inbox_final f
+                          where f.consumer = p_consumer and f.message_id = m.id and f.copy = m.copy)
+                   then {schema}.inbox_verdict('dead_lettered')
+                   when q.blocked then {schema}.inbox_verdict('unblock')
+                   when not q.blocked then {schema}.inbox_verdict('waiting')
+                   else {schema}.inbox_verdict('apply') end as verdict
+          from unnest(p_ids, p_copies) with ordinality m (id, copy, n)
+          left join lateral {schema}.inbox_queued(p_consumer, m.id) q on true
+         where m.id <= (select coalesce((select d.message_id from {schema}.inbox_deferred d
+                                          where d.consumer = p_consumer and d.message_id > x.newest
+                                          order by d.message_id desc limit 1), x.newest) from finished x)
+    loop
+        verdicts[known.n] := known.verdict;
+        p_lanes[known.n] := coalesce(known.lane, p_lanes[known.n]);
+    end loop;
+    -- A message that the batch contains twice is added once.
+    if exists (select from unnest(p_ids) id group by id having count(*) > 1) then
+        for n in select r.n from (select m.n, row_number() over (partition by m.id, m.verdict order by m.n)
+                                    from unnest(p_ids, verdicts) with ordinality m (id, verdict, n)
+                                   where m.verdict in ({schema}.inbox_verdict('apply'),
+                                                       {schema}.inbox_verdict('unblock'))) r (n, nth)
+                  where r.nth > 1
+        loop
+            verdicts[n] := {schema}.inbox_verdict('waiting');
+        end loop;
+    end if;
+end
+$$;
+revoke all on function {schema}.inbox_add_classify(p_consumer text, p_ids uuid[], p_copies uuid[], p_keys bytea[], inout p_lanes uuid[], out verdicts text[]) from public;
+
+create or replace function {schema}.inbox_add_unblock(
+    p_consumer text, p_ids uuid[], p_copies uuid[], p_lanes uuid[], p_partitions integer[],
+    p_offsets bigint[], p_keys bytea[], p_payloads bytea[], p_envelopes bytea[],
+    inout p_verdicts text[], inout p_positions bigint[]
+)
+language plpgsql volatile
+as $$
+declare
+    added constant integer[] := array_positions(p_verdicts, {schema}.inbox_verdict('apply'));
+    replacing constant integer[] := array_positions(p_verdicts, {schema}.inbox_verdict('unblock'));
+    changed_lanes constant uuid[] := array(select p_lanes[i] from unnest(added || replacing) i);
+    its_position bigint;
+    n integer;
+begin
+    -- All at once, because lanes are locked in order.
+    perform {schema}.inbox_reserve(p_consumer, changed_lanes, 0);
+    foreach n in array replacing loop
+        update {schema}.inbox_deferred d
+           set copy = p_copies[n], "partition" = coalesce(p_partitions[n], 0), "offset" = p_offsets[n],
+               key = p_keys[n], payload = coalesce(p_payloads[n], ''), envelope = p_envelopes[n],
+               attempts = 0, crashes = 0, alone = false, blocked = false, due_at = null, login = ''
+         where d.consumer = p_consumer and d.message_id = p_ids[n] and d.lane = p_lanes[n] and d.blocked
+        returning d.position into its_position;
+        if found then
+            p_positions[n] := its_position;
+        elsif exists (select from {schema}.inbox_queued(p_consumer, p_ids[n])) then
+            p_verdicts[n] := {schema}.inbox_verdict('waiting');
+        else
+            -- The dead letter was deleted meanwhile.
+            p_verdicts[n] := {schema}.inbox_verdict('apply');
+        end if;
+    end loop;
+    perform {schema}.inbox_review(p_consumer, changed_lanes, false);
+end
+$$;
+revoke all on function {schema}.inbox_add_unblock(p_consumer text, p_ids uuid[], p_copies uuid[], p_lanes uuid[], p_partitions integer[], p_offsets bigint[], p_keys bytea[], p_payloads bytea[], p_envelopes bytea[], inout p_verdicts text[], inout p_positions bigint[]) from public;
+
+create or replace function {schema}.inbox_add_insert(
+    p_consumer text, p_ids uuid[], p_copies uuid[], p_lanes uuid[], p_partitions integer[],
+    p_offsets bigint[], p_keys bytea[], p_payloads bytea[], p_envelopes bytea[], p_created_ms bigint[],
+    inout p_verdicts text[], inout p_positions bigint[]
+)
+language plpgsql volatile
+as $$
+declare
+    added constant integer[] := array_positions(p_verdicts, {schema}.inbox_verdict('apply'));
+    reserved bigint[];
+    violated text;
+    n integer;
+begin
+    reserved := {schema}.inbox_reserve(p_consumer, array(select p_lanes[i] from unnest(added) i), 1);
+    for i in 1..cardinality(added) loop
+        p_positions[added[i]] := reserved[i];
+    end loop;
+    -- ON CONFLICT would cost every message a tenth more.
+    loop
+        begin
+            insert into {schema}.inbox_deferred
+            select p_consumer, m.lane, m.pos, m.id, m.copy, coalesce(m.part, 0), m.off, m.key,
+                   coalesce(m.payload, ''), m.envelope,
+                   to_timestamp(greatest(0, least(m.created_ms, 2e14::bigint))::float8 / 1000),
+                   0, 0, false, false, null, null, ''
+              from unnest(p_verdicts, p_lanes, p_positions, p_ids, p_copies, p_partitions, p_offsets,
+                          p_keys, p_payloads, p_envelopes, p_created_ms)
+                   m (verdict, lane, pos, id, copy, part, off, key, payload, envelope, created_ms)
+             where m.verdict = {schema}.inbox_verdict('apply');
+            exit;
+        exception when unique_violation then
+            get stacked diagnostics violated = constraint_name;
+            if violated <> 'inbox_deferred_message'
+               or current_setting('transaction_isolation') <> 'read committed'
+            then
+                raise;
+            end if;
+            -- Another transaction added some of them while this one waited for their lanes.
+            foreach n in array added loop
+                if exists (select from {schema}.inbox_queued(p_consumer, p_ids[n])) then
+                    p_verdicts[n] := {schema}.inbox_verdict('waiting');
+                end if;
+            end loop;
+        end;
+    end loop;
+end
+$$;
+revoke all on function {schema}.inbox_add_insert(p_consumer text, p_ids uuid[], p_copies uuid[], p_lanes uuid[], p_partitions integer[], p_offsets bigint[], p_keys bytea[], p_payloads bytea[], p_envelopes bytea[], p_created_ms bigint[], inout p_verdicts text[], inout p_positions bigint[]) from public;
+
+create or replace function {schema}.inbox_add_expiries(
+    p_consumer text, p_copies uuid[], p_lanes uuid[], p_expires_ms bigint[], p_verdicts text[],
+    p_positions bigint[]
+) returns void
+language plpgsql volatile
+as $$
+begin
+    insert into {schema}.inbox_expiry
+    select p_consumer, m.lane, m.pos, m.copy,
+           to_timestamp(greatest(0, least(m.expires_ms, 2e14::bigint))::float8 / 1000)
+      from unnest(p_verdicts, p_lanes, p_positions, p_copies, p_expires_ms)
+           m (verdict, lane, pos, copy, expires_ms)
+     where m.verdict in ({schema}.inbox_verdict('apply'), {schema}.inbox_verdict('unblock'))
+       and m.expires_ms is not null
+        on conflict on constraint inbox_expiry_pkey do update
+       set copy = excluded.copy, expires_at = excluded.expires_at;
+end
+$$;
+revoke all on function {schema}.inbox_add_expiries(p_consumer text, p_copies uuid[], p_lanes uuid[], p_expires_ms bigint[], p_verdicts text[], p_positions bigint[]) from public;
+
+create or replace function {schema}.inbox_fetch(p_consumer text, p_run uuid, p_held text, p_max_rows integer)
+returns table (reference text, attempts integer, alone boolean, "partition" integer, "offset" bigint,
+               key bytea, payload bytea, envelope bytea)
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+set lock_timeout = '2s'
+as $$
+declare
+    registered constant boolean := {schema}.inbox_authorize(p_consumer);
+    packed constant bytea := decode(coalesce(p_held, ''), 'hex');
+    moment constant timestamptz := clock_timestamp();
+    scan_from constant timestamptz := {schema}.inbox_ready_from(p_consumer);
+    held uuid[] := '{}';
+    own record;
+    finished uuid[] := '{}';
+    tids tid[] := '{}';
+    taken uuid[] := '{}';
+begin
+    if (p_run is not null and p_max_rows >= 0 and length(packed) % 16 = 0) is not true then
+        raise exception using errcode = '22023', message = 'invalid run, lanes or number of rows',
+            hint = 'pass the run''s id, 32 hex digits for each lane, and 0 or more rows';
+    end if;
+    for n in 1..length(packed) / 16 loop
+        held[n] := {schema}.inbox_held_lane(packed, n);
+    end loop;
+    select s.ends_at, s.lanes into own from {schema}.inbox_lease s
+     where s.consumer = p_consumer and s.ends_at >= moment and s.run = p_run
+     order by s.ends_at desc limit 1;
+    if own.lanes <> '{}' then
+        finished := array(select unnest(own.lanes) except select unnest(held));
+    end if;
+    if finished <> '{}' then
+        perform {schema}.inbox_review(p_consumer, finished, true);
+    end if;
+    if p_max_rows > 0 then
+        select t.tids, t.lanes into tids, taken
+          from {schema}.inbox_take(p_consumer, registered, p_run, held, scan_from, least(p_max_rows, 4096)) t;
+    end if;
+    if taken <> '{}' or finished <> '{}' or held <> '{}'
+       and (cardinality(own.lanes) = cardinality(held) and own.ends_at > moment + interval '4.5 seconds') is not true
+    then
+        with replaced as (
+            delete from {schema}.inbox_lease s
+             where s.consumer = p_consumer and s.ends_at = own.ends_at and s.run = p_run)
+        insert into {schema}.inbox_lease
+        values (p_consumer, clock_timestamp() + interval '5 seconds', p_run, held || taken,
+                least(moment - interval '3 seconds',
+                      (select l.ready_at from {schema}.inbox_ready(p_consumer, scan_from) l limit 1)));
+    end if;
+    if pg_current_xact_id_if_assigned() is not null then
+        -- A crash of the database may undo all of this.
+        perform set_config('synchronous_commit', 'off', true), {schema}.inbox_limit_idle();
+        return query select * from {schema}.inbox_jobs(tids);
+    end if;
+end
+$$;
+
+create or replace function {schema}.inbox_pick(
+    p_consumer text, p_registered boolean, p_retries boolean, p_busy uuid[], p_from timestamptz,
+    p_rows integer, p_lane_rows integer, p_bytes bigint,
+    out tids tid[], out lanes uuid[], out bytes bigint
+)
+language plpgsql volatile
+as $$
+declare
+    moment constant timestamptz := clock_timestamp();
+    expiring constant boolean := exists (select from {schema}.inbox_expiry e where e.consumer = p_consumer);
+    candidates refcursor;
+    one record;
+    current_lane uuid;
+    is_first boolean;
+    is_ended boolean;
+    picked integer := 0;
+    -- Bounds the work on lanes that are empty or expired.
+    misses integer := 0;
+    stale uuid[] := '{}';
+begin
+    select '{}', '{}', 0 into tids, lanes, bytes;
+    if p_retries then
+        candidates := {schema}.inbox_pick_retries(p_consumer, p_registered, p_busy, moment);
+    else
+        candidates := {schema}.inbox_pick_ready(p_consumer, p_registered, p_busy, p_from, p_lane_rows);
+    end if;
+    while picked < p_rows and bytes < p_bytes and misses < 4096 loop
+        fetch candidates into one;
+        exit when not found;
+        if one.follows then
+            -- Its wait is over, but not its turn.
+            update {schema}.inbox_deferred set due_at = null where ctid = (
+                select d.ctid from {schema}.inbox_deferred d where d.ctid = one.due_tid for update skip locked);
+            misses := misses + 1;
+            continue;
+        elsif one.lane is distinct from current_lane then
+            current_lane := one.lane;
+            is_first := true;
+            is_ended := false;
+        end if;
+        continue when is_ended;
+        -- Nearly every message skips this block.
+        if (one.due_at is null and not (one.blocked or one.alone or expiring) and one.locker = '0'
+            and one.login = '') is not true
+        then
+            is_ended := one.tid is null or one.blocked
+                or one.due_at is not null and not p_retries or one.alone and not is_first;
+            if not (is_ended or p_registered or one.login in ('', session_user)) then
+                is_ended := not {schema}.inbox_may_read(one.login);
+            end if;
+            if not is_ended and (one.locker <> '0' or one.alone) then
+                -- A handler may be running it.
+                perform from {schema}.inbox_deferred d where d.ctid = one.tid for update skip locked;
+                is_ended := not found;
+            end if;
+            if is_ended then
+                if is_first then
+                    stale := stale || one.lane;
+                    misses := misses + 1;
+                end if;
+                continue;
+            end if;
+            if expiring then
+                delete from {schema}.inbox_deferred where ctid = (
+                    select d.ctid from {schema}.inbox_deferred d
+                     where d.ctid = one.tid
+                       and (select e.copy = one.copy and e.expires_at <= moment from {schema}.inbox_expiry e
+                             where e.consumer = p_consumer and e.lane = one.lane and e.position = one.position)
+                       for update skip locked);
+                if found then
+                    stale := stale || one.lane;
+                    misses := misses + 1;
+                    continue;
+                end if;
+            end if;
+            if one.alone then
+                -- If two processes began it at once, each would take the other's attempt for a crash.
+                update {schema}.inbox_deferred d set due_at = moment + interval '2 seconds'
+                 where d.ctid = one.tid returning d.ctid into one.tid;
+                is_ended := true;
+            end if;
+            if p_retries then
+                -- The lane's other messages must be found after this one, even if the process ends.
+                update {schema}.inbox_lane l set ready_at = coalesce(l.ready_at, moment)
+                 where l.consumer = p_consumer and l.lane = one.lane;
+            end if;
+        end if;
+        is_first := false;
+        picked := picked + 1;
+        tids[picked] := one.tid;
+        lanes[picked] := one.lane;
+        bytes := bytes + one.bytes;
+    end loop;
+    close candidates;
+    if stale <> '{}' then
+        perform {schema}.inbox_review(p_consumer, stale, false);
+    end if;
+end
+$$;
+
+create or replace function {schema}.inbox_pick_retries(
+    p_consumer text, p_registered boolean, p_busy uuid[], p_now timestamptz
+) returns refcursor
+language plpgsql volatile
+as $$
+declare
+    candidates refcursor;
+begin
+    open candidates for
+        select d.lane, h.*, h.position <> d.position as follows, d.ctid as due_tid
+          from (select d.ctid, d.lane, d.position from {schema}.inbox_deferred d
+                 where d.consumer = p_consumer and d.due_at <= p_now
+                   and d.lane not in (select unnest(p_busy))
+                   and (p_registered or d.login in ('', session_user) or {schema}.inbox_may_read(d.login))
+                 order by d.due_at offset 0) d,
+               lateral (select l.head from {schema}.inbox_lane l
+                         where l.consumer = p_consumer and l.lane = d.lane
+                         limit 1 for update skip locked) l,
+               lateral {schema}.inbox_rows(p_consumer, d.lane, l.head, 1) h;
+    return candidates;
+end
+$$;
+revoke all on function {schema}.inbox_pick_retries(p_consumer text, p_registered boolean, p_busy uuid[], p_now timestamptz) from public;
+
+create or replace function {schema}.inbox_pick_ready(
+    p_consumer text, p_registered boolean, p_busy uuid[], p_from timestamptz, p_lane_rows integer
+) returns refcursor
+language plpgsql volatile
+as $$
+declare
+    candidates refcursor;
+begin
+    open candidates for
+        select l.lane, h.*, false as follows, null::tid as due_tid
+          from (select l.lane, l.head from {schema}.inbox_lane l
+                 where l.consumer = p_consumer and l.ready_at >= p_from
+                   and l.lane not in (select unnest(p_busy))
+                   and (p_registered or coalesce(
+                       (select h.login in ('', session_user) or {schema}.inbox_may_read(h.login)
+                          from {schema}.inbox_rows(p_consumer, l.lane, l.head, 1) h), true))
+                 order by l.ready_at for update skip locked) l
+          left join lateral {schema}.inbox_rows(p_consumer, l.lane, l.head, p_lane_rows) h on true;
+    return candidates;
+end
+$$;
+revoke all on function {schema}.inbox_pick_ready(p_consumer text, p_registered boolean, p_busy uuid[], p_from timestamptz, p_lane_rows integer) from public;
+
+create or replace function {schema}.report_consumer(consumer text, waits_since timestamptz default null,
+    waiting bigint default null, instance text default '') returns void
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set lock_timeout = '100ms'
+as $$
+declare
+    registered constant boolean := {schema}.inbox_authorize(consumer);
+    problem text;
+begin
+    if (octet_length(instance) <= 63) is not true then
+        problem := format('instance is %s bytes long, the limit is 63',
+                          coalesce(octet_length(instance)::text, 'null, not up to 63'));
+    elsif waiting < 0 then
+        problem := format('waiting is %s: give how many messages wait, or null', waiting);
+    elsif not exists (select from {schema}.inbox_consumer c
+                       where c.consumer = report_consumer.consumer and c.instance = report_consumer.instance)
+    then
+        problem := {schema}.inbox_admit_instance(consumer, registered);
+    end if;
+    if problem is not null then
+        raise exception using errcode = '22023', message = problem, hint = 'Nothing was written.';
+    end if;
+    begin
+        delete from {schema}.inbox_consumer c
+         where c.consumer = report_consumer.consumer and c.instance <> report_consumer.instance
+           and c.reported_at < clock_timestamp() - interval '1 day';
+        insert into {schema}.inbox_consumer as c (consumer, instance, waits_since, waiting)
+        values (report_consumer.consumer, report_consumer.instance, report_consumer.waits_since, report_consumer.waiting)
+            on conflict on constraint inbox_consumer_pkey do update
+               set waits_since = excluded.waits_since, waiting = excluded.waiting, reported_at = clock_timestamp();
+    exception when lock_not_available then
+        -- Another open transaction has reported for this consumer.
+        null;
+    end;
+end
+$$;
+
+create or replace function {schema}.inbox_admit_instance(p_consumer text, p_registered boolean) returns text
+language plpgsql volatile
+as $$
+declare
+    consumers_max constant bigint := 1000;
+    instances_max constant bigint := 100;
+    problem text;
+begin
+    -- Each deployment may bring new names. Those that have been silent for longest make room.
+    delete from {schema}.inbox_consumer where ctid = any (array(
+        select c.ctid from {schema}.inbox_consumer c
+         where c.consumer = p_consumer and c.login = session_user
+           and c.reported_at < clock_timestamp() - interval '30 seconds'
+         order by c.reported_at
+         limit greatest(0, (select count(*) + 1 - instances_max from {schema}.inbox_consumer c
+                             where c.consumer = p_consumer and c.login = session_user))
+           for update skip locked));
+    if (select count(*) from {schema}.inbox_consumer c
+         where c.consumer = p_consumer and c.login = session_user) >= instances_max
+    then
+        problem := format('consumer %s has %s instances, which is the limit: give a process the same name '
+                          'when it starts again', p_consumer, instances_max);
+    elsif not p_registered
+       and not exists (select from {schema}.inbox_consumer c where c.consumer = p_consumer)
+       and greatest((select count(distinct c.consumer) from {schema}.inbox_consumer c),
+                    (select 4 * count(distinct c.consumer) from {schema}.inbox_consumer c
+                      where c.login = session_user)) >= consumers_max
+    then
+        problem := format('%s consumers are known here, or a quarter of them from this login, which is the '
+                          'limit for those that are not in %I.consumer: delete old ones from inbox_consumer, '
+                          'or register this one', consumers_max, {schema_literal});
+    end if;
+    return problem;
+end
+$$;
+revoke all on function {schema}.inbox_admit_instance(p_consumer text, p_registered boolean) from public;
+
 create or replace function {schema}.inbox_failures()
 returns table (consumer text, dead_letters bigint, deferred bigint, deferred_seconds bigint)
 language sql volatile security definer
@@ -361,6 +1586,420 @@ as $$
             select g.consumer, 0, g.waiting - g.runnable, g.oldest_at from {schema}.inbox_queues() g
              where not (select q.is_small from queue q) and g.waiting > g.runnable) f (consumer, dead, deferred, since)
      group by f.consumer order by f.consumer limit 10000
+$$;
+
+create or replace function {schema}.inbox_requeue(
+    p_consumer text, p_reference text, p_topic text, p_partition integer, p_offset bigint,
+    p_key bytea, p_payload bytea, p_content_type text, p_headers jsonb, p_envelope bytea,
+    p_created_ms bigint, p_attempts integer, p_error text, p_retry_ms bigint, p_ticket text,
+    p_max_attempts integer, p_uses_attempt boolean, p_block_key boolean,
+    out outcome text, out attempts integer, out error text
+)
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+set lock_timeout = '2s'
+as $$
+declare
+    crashes_max constant integer := 3;
+    -- A value of inbox_started.interrupted.
+    crashed_alone constant integer := 2;
+    its_id constant uuid := substr(p_reference, 1, 32);
+    its_copy constant uuid := substr(p_reference, 33, 32);
+    its_lane uuid := substr(p_reference, 65, 32);
+    blocks constant boolean := p_block_key and p_key is not null;
+    -- The attempt's own inbox row is visible, so its handler has committed.
+    committed constant boolean := exists (
+        select from {schema}.inbox_applied(p_consumer, its_id) i where i.xid = p_ticket::xid8::xid);
+    postponed constant boolean := p_error is not null and p_uses_attempt is false and not committed;
+    own record;
+    interruption integer;
+    crashed integer;
+    failures constant integer := coalesce(p_attempts, 0) + (p_error is not null and not postponed)::integer;
+    -- A value of inbox_lane.trouble.
+    trouble text;
+    slot record;
+begin
+    perform {schema}.inbox_authorize(p_consumer);
+    p_headers := coalesce(p_headers, '{}');
+    -- Any other shape would make the dead letters of every consumer unreadable.
+    if jsonb_typeof(p_headers) <> 'object'
+       or jsonb_path_exists(p_headers, 'strict $.* ? (@.type() != "string")', silent => true)
+    then
+        raise exception using errcode = '22023',
+            message = 'headers must be a JSON object whose values are strings';
+    end if;
+    if current_setting('synchronous_commit') = 'off' then
+        perform set_config('synchronous_commit', 'local', true);
+    end if;
+    perform {schema}.inbox_requeue_await_handler(p_consumer, its_id);
+    select d.ctid, d.lane, d.position, d.copy, d.attempts, d.crashes, d.blocked into own
+      from {schema}.inbox_deferred d
+     where d.consumer = p_consumer and d.message_id between its_id and its_id
+     order by d.message_id limit 1 for update;
+    if own.lane is null and p_headers ? 'outbox-store' then
+        select o.lane into its_lane from {schema}.inbox_open_lane(
+            p_consumer, coalesce({schema}.inbox_store_lane(p_key, p_headers), its_lane), p_key) o;
+    end if;
+    its_lane := coalesce(own.lane, its_lane);
+    perform {schema}.inbox_limit_idle();
+
+    if {schema}.inbox_requeue_is_done(p_consumer, its_id, its_copy, p_attempts, committed, own) then
+        outcome := 'done';
+        return;
+    elsif committed then
+        perform {schema}.inbox_requeue_undo_accept(p_consumer, its_id);
+    end if;
+
+    delete from {schema}.inbox_started s where s.consumer = p_consumer and s.message_id = its_id
+    returning case when p_error is null then s.interrupted end into interruption;
+    interruption := coalesce(interruption, 0);
+    crashed := (case when not own.blocked then own.crashes else 0 end)
+               + (interruption = crashed_alone)::integer;
+    attempts := failures + crashed;
+    error := left(case
+        when committed then 'the handler ended its transaction with a commit, so part of its '
+            'effect may be stored. Hint: leave commit and rollback to the consumer. It reported: '
+            || p_error
+        when interruption > 0 then 'the process ended while its handler ran'
+        else p_error end, 4096);
+    outcome := case
+        when postponed then 'waiting'
+        when committed or p_error is not null and (p_retry_ms is null or failures >= p_max_attempts)
+          or interruption = crashed_alone and (crashed >= crashes_max or attempts >= p_max_attempts)
+        then 'dead' else 'waiting' end;
+
+    if outcome = 'dead' then
+        perform {schema}.inbox_requeue_dead_letter(
+            p_consumer, its_id, its_copy, p_topic, p_partition, p_offset, p_key, p_payload,
+            p_content_type, p_headers, attempts, error, blocks);
+        if not blocks then
+            perform {schema}.inbox_remove(p_consumer, own.lane, own.ctid);
+            return;
+        end if;
+        -- The dead letter has the content.
+        p_key := null;
+        p_payload := '';
+        p_envelope := '';
+    end if;
+
+    trouble := case
+        when outcome = 'dead' or p_error is null and interruption = 0 then null
+        when postponed then case when p_retry_ms is null then 'unavailable' else 'postponed' end
+        when attempts >= greatest(1, least(p_max_attempts - 1, ceil(p_max_attempts * 0.75))) then 'exhausting'
+        else 'retrying' end;
+    slot := {schema}.inbox_requeue_schedule(
+        p_consumer, its_lane, own.position, committed, trouble, p_error is null, p_retry_ms);
+    insert into {schema}.inbox_deferred as d
+    values (p_consumer, its_lane, slot.lane_position, its_id, its_copy, p_partition,
+            p_offset, p_key, coalesce(p_payload, ''), p_envelope,
+            to_timestamp(greatest(0, least(p_created_ms, 2e14)) / 1000.0), failures, crashed,
+            interruption > 0, outcome = 'dead', slot.due, inbox_requeue.error, session_user)
+        on conflict on constraint inbox_deferred_message do update
+       set copy = excluded.copy, "partition" = excluded."partition", "offset" = excluded."offset",
+           key = excluded.key, payload = excluded.payload, envelope = excluded.envelope,
+           attempts = excluded.attempts, crashes = excluded.crashes, alone = excluded.alone,
+           blocked = excluded.blocked, due_at = excluded.due_at, error = coalesce(excluded.error, d.error),
+           login = case d.login when '' then '' else excluded.login end;
+    perform {schema}.inbox_requeue_update_lane(
+        p_consumer, its_lane, slot.lane_position, slot.is_first, trouble, slot.since);
+end
+$$;
+
+create or replace function {schema}.inbox_requeue_await_handler(p_consumer text, p_id uuid) returns void
+language plpgsql volatile
+as $$
+begin
+    insert into {schema}.inbox (consumer, message_id) values (p_consumer, p_id)
+        on conflict on constraint inbox_pkey do nothing;
+    raise sqlstate 'P0002';
+exception when no_data_found then
+    null;
+end
+$$;
+revoke all on function {schema}.inbox_requeue_await_handler(p_consumer text, p_id uuid) from public;
+
+create or replace function {schema}.inbox_requeue_is_done(
+    p_consumer text, p_id uuid, p_copy uuid, p_attempts integer, p_committed boolean, p_own record
+) returns boolean
+language plpgsql volatile
+as $$
+begin
+    if exists (select from {schema}.inbox_final f
+                where f.consumer = p_consumer and f.message_id = p_id and f.copy = p_copy)
+    then
+        -- A destination may have appended the copy while it was being dead-lettered.
+        if p_own.copy = p_copy and not p_own.blocked then
+            perform {schema}.inbox_remove(p_consumer, p_own.lane, p_own.ctid);
+        end if;
+        return true;
+    elsif p_committed then
+        return false;
+    elsif exists (select from {schema}.inbox_applied(p_consumer, p_id)) then
+        perform {schema}.inbox_remove(p_consumer, p_own.lane, p_own.ctid);
+        return true;
+    end if;
+    return p_attempts is distinct from (case when not p_own.blocked then p_own.attempts end);
+end
+$$;
+revoke all on function {schema}.inbox_requeue_is_done(p_consumer text, p_id uuid, p_copy uuid, p_attempts integer, p_committed boolean, p_own record) from public;
+
+create or replace function {schema}.inbox_requeue_undo_accept(p_consumer text, p_id uuid) returns void
+language plpgsql volatile
+as $$
+begin
+    -- The inbox's trigger takes every delete for pruning. This time leaves no cutoff.
+    update {schema}.inbox i set accepted_at = '-infinity'
+     where i.consumer = p_consumer and i.message_id = p_id;
+    delete from {schema}.inbox i
+     where i.consumer = p_consumer and i.message_id = p_id and i.accepted_at = '-infinity';
+    delete from {schema}.inbox_pruned p where p.consumer = p_consumer and p.up_to = '-infinity';
+end
+$$;
+revoke all on function {schema}.inbox_requeue_undo_accept(p_consumer text, p_id uuid) from public;
+
+create or replace function {schema}.inbox_requeue_dead_letter(
+    p_consumer text, p_id uuid, p_copy uuid, p_topic text, p_partition integer, p_offset bigint,
+    p_key bytea, p_payload bytea, p_content_type text, p_headers jsonb, p_attempts integer,
+    p_error text, p_blocks boolean
+) returns void
+language plpgsql volatile
+as $$
+begin
+    delete from {schema}.inbox_dead d
+     where d.consumer = p_consumer and d.message_id = p_id
+       and (d.headers ? 'outbox-blocks-key'
+            or (d.topic, d."partition", d."offset") = (p_topic, p_partition, p_offset));
+    insert into {schema}.inbox_dead
+        (consumer, message_id, topic, "partition", "offset", key, payload, content_type, headers,
+         attempts, error)
+    values
+        (p_consumer, p_id, p_topic, p_partition, p_offset, p_key, coalesce(p_payload, ''),
+         p_content_type,
+         case when p_blocks then p_headers || '{"outbox-blocks-key": "true"}'
+              else p_headers - 'outbox-blocks-key' end,
+         p_attempts, p_error);
+    insert into {schema}.inbox_final values (p_consumer, p_id, p_copy);
+end
+$$;
+revoke all on function {schema}.inbox_requeue_dead_letter(p_consumer text, p_id uuid, p_copy uuid, p_topic text, p_partition integer, p_offset bigint, p_key bytea, p_payload bytea, p_content_type text, p_headers jsonb, p_attempts integer, p_error text, p_blocks boolean) from public;
+
+create or replace function {schema}.inbox_requeue_schedule(
+    p_consumer text, p_lane uuid, p_position bigint, p_committed boolean, p_trouble text,
+    p_has_no_error boolean, p_retry_ms bigint,
+    out lane_position bigint, out is_first boolean, out since timestamptz, out due timestamptz
+)
+language plpgsql volatile
+as $$
+declare
+    first bigint;
+begin
+    lane_position := ({schema}.inbox_reserve(p_consumer, array[p_lane], (p_position is null)::integer))[1];
+    lane_position := coalesce(p_position, lane_position);
+    select h.position,
+           case when l.head = lane_position
+                     and (l.trouble = p_trouble or (l.trouble, p_trouble) = ('retrying', 'exhausting'))
+                then l.trouble_since else clock_timestamp() end
+      into first, since
+      from {schema}.inbox_lane_of(p_consumer, p_lane) l
+      left join lateral {schema}.inbox_rows(p_consumer, p_lane, l.head, 1) h on true;
+    if p_committed and p_position is null then
+        lane_position := coalesce(first - 1, lane_position);
+    end if;
+    is_first := first is null or lane_position <= first;
+    -- A postponed message that follows another one waits with it.
+    if p_trouble is not null and (is_first or p_trouble not in ('postponed', 'unavailable')) then
+        due := clock_timestamp() + make_interval(secs => case
+            when p_has_no_error then 1
+            when p_trouble = 'unavailable'
+            then least(30, greatest(1, extract(epoch from clock_timestamp() - since) / 2))
+            else greatest(0, least(p_retry_ms, 1e12)) / 1000.0 end);
+    end if;
+end
+$$;
+revoke all on function {schema}.inbox_requeue_schedule(p_consumer text, p_lane uuid, p_position bigint, p_committed boolean, p_trouble text, p_has_no_error boolean, p_retry_ms bigint, out lane_position bigint, out is_first boolean, out since timestamptz, out due timestamptz) from public;
+
+create or replace function {schema}.inbox_requeue_update_lane(
+    p_consumer text, p_lane uuid, p_position bigint, p_is_first boolean, p_trouble text,
+    p_since timestamptz
+) returns void
+language plpgsql volatile
+as $$
+begin
+    if p_is_first then
+        update {schema}.inbox_lane l
+           set head = p_position, trouble = p_trouble,
+               trouble_since = case when p_trouble is not null then p_since end,
+               ready_at = case when p_trouble is null then l.ready_at end
+         where l.consumer = p_consumer and l.lane = p_lane;
+    end if;
+    if p_trouble is null or not p_is_first then
+        perform {schema}.inbox_review(p_consumer, array[p_lane], false);
+    end if;
+end
+$$;
+revoke all on function {schema}.inbox_requeue_update_lane(p_consumer text, p_lane uuid, p_position bigint, p_is_first boolean, p_trouble text, p_since timestamptz) from public;
+
+create or replace function {schema}.erase_inbox_rows(row_consumers text[], ids uuid[], letters bigint[]) returns void
+language plpgsql volatile
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    consumers text[];
+    lanes uuid[];
+begin
+    -- inbox_final keeps the broker's copy of a deferred message from being applied.
+    with dropped as (
+        delete from {schema}.inbox_deferred d
+         using unnest(row_consumers, ids, letters) f (consumer, id, letter)
+         where d.consumer = f.consumer collate "C" and d.message_id = f.id
+           and (f.letter is null or d.blocked)
+        returning d.consumer, d.message_id, d.copy, d.lane),
+    final as (
+        insert into {schema}.inbox_final select d.consumer, d.message_id, d.copy from dropped d
+            on conflict do nothing)
+    select array_agg(d.consumer), array_agg(d.lane) into consumers, lanes from dropped d;
+    delete from {schema}.inbox_dead d where d.id = any (letters);
+    perform {schema}.inbox_release(f.consumer, null, array_agg(f.lane))
+       from unnest(consumers, lanes) f (consumer, lane) group by f.consumer order by f.consumer;
+end
+$$;
+revoke all on function {schema}.erase_inbox_rows(row_consumers text[], ids uuid[], letters bigint[]) from public;
+
+create or replace function {schema}.erase(subjects jsonb, dry_run boolean default false) returns jsonb
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set row_security = off
+set jit = off
+set plan_cache_mode = force_custom_plan
+as $$
+declare
+    s constant record := {schema}.erase_subjects(subjects);
+    stores constant text[] :=
+        coalesce(subjects ->> 'store', (select n.name from {schema}.store_name n), current_database())
+        || {schema}.erase_texts('inbox_stores', subjects -> 'inbox_stores');
+    renamed constant text[] := {schema}.erase_patterns('inbox_topics', subjects -> 'inbox_topics');
+    captured constant text[] := array(
+        select format('%I.%I', c.table_schema, c.table_name) from {schema}.captures() c
+         where c.table_oid is not null order by 1);
+    waiting record;
+    messages record;
+    inbox record;
+    failed_since timestamptz;
+    unsent bigint := 0;
+    prepared uuid[];
+    edits bigint;
+    counts jsonb;
+begin
+    if dry_run is null then
+        perform {schema}.refuse('dry_run is null: pass true or false');
+    elsif not dry_run and current_setting('transaction_isolation') <> 'read committed' then
+        raise exception using errcode = '25000',
+            message = format('erase needs read committed, but this transaction is %s',
+                             current_setting('transaction_isolation')),
+            hint = 'Call it in a transaction of its own.';
+    end if;
+
+    -- Timers and prepared messages come first: one that becomes a message meanwhile is found below.
+    with hit as materialized (
+        select * from {schema}.erase_in_store('{timer,prepared}', s.wanted, s.header_names, s.patterns))
+    select array(select f.name from hit f where f.place = 'timer' and not f.is_tombstone) as timer_names,
+           array(select f.id from hit f where f.place = 'timer' and not f.is_tombstone) as timer_ids,
+           array(select f.id from hit f where f.place = 'prepared' and not f.is_tombstone) as prepared,
+           (select count(*) from hit f where f.is_tombstone) as tombstones,
+           array(select distinct unnest(f.subjects) from hit f) as matched
+      into waiting;
+    if not dry_run then
+        delete from {schema}.timer t using unnest(waiting.timer_names, waiting.timer_ids) f (name, id)
+         where t.name = f.name collate "C" and t.id = f.id;
+        perform from {schema}.prepared p where p.id = any (waiting.prepared) order by p.id for update;
+    end if;
+
+    -- A tombstone erases the broker's copy, so it stays until it is sent.
+    with hit as materialized (
+        select * from {schema}.erase_in_store('{message}', s.wanted, s.header_names, s.patterns)),
+    spared as materialized (
+        select w.seq from {schema}.erase_unsent(array(select f.seq from hit f where f.is_tombstone)) w
+        union
+        select f.seq from hit f
+         where f.is_tombstone and not exists (select from {schema}.route r where f.topic like r.like_pattern))
+    select coalesce(array_agg(distinct f.seq), '{}') as seqs, coalesce(array_agg(distinct f.id), '{}') as ids,
+           (select count(*) from spared) as tombstones,
+           array(select distinct unnest(h.subjects) from hit h) as matched
+      into messages
+      from hit f where not exists (select from spared k where k.seq = f.seq);
+    prepared := array(select unnest(waiting.prepared)
+                      union select p.id from {schema}.prepared p where p.id = any (messages.ids));
+    select count(*) into edits from {schema}.edited e where e.seq = any (messages.seqs);
+
+    with hit as materialized (
+        select * from {schema}.erase_in_inbox(
+            s.wanted, s.header_names, case when s.patterns = '{}' then '{}' else s.patterns || renamed end,
+            stores, messages.ids))
+    select count(*) filter (where f.verdict = 'erase') as erased,
+           array_agg(f.letter) filter (where f.verdict = 'erase') as letters,
+           array_agg(f.consumer) filter (where f.verdict = 'erase') as consumers,
+           array_agg(f.id) filter (where f.verdict = 'erase') as ids,
+           count(*) filter (where f.verdict = 'tombstone') as tombstones,
+           count(*) filter (where f.verdict = 'topic') as other_topics,
+           count(*) filter (where f.verdict = 'store') as other_stores,
+           coalesce(array_agg(distinct f.store) filter (where f.verdict = 'store'), '{}') as store_names,
+           array(select distinct unnest(h.subjects) from hit h where h.verdict in ('erase', 'tombstone')) as matched
+      into inbox from hit f;
+
+    if dry_run then
+        select count(distinct w.seq) into unsent from {schema}.erase_unsent(messages.seqs) w;
+    else
+        update {schema}.prepared p
+           set key = null, payload = '', headers = null, content_type = null, last_answer = null,
+               state = case p.state when 'prepared' then 'rolled_back' else p.state end,
+               decided_at = coalesce(p.decided_at, clock_timestamp())
+         where p.id = any (prepared);
+
+        -- An audit record does not name the messages of a repair, so any later one may quote these.
+        failed_since := least(
+            (select min(d.dead_at) from {schema}.inbox_dead d where d.id = any (inbox.letters)),
+            (select min(m.created_at)
+               from (select seq, id, created_at from {schema}.message where seq = any (messages.seqs)
+                     union all
+                     select seq, id, created_at from {schema}.kept where seq = any (messages.seqs)) m
+              where m.seq in (select a.seq from {schema}.attempt a
+                              union all select e.seq from {schema}.edited e
+                              union all select d.seq from {schema}.delivery d where d.last_error is not null)
+                 or m.id in (select f.message_id from {schema}.inbox_final f)));
+        update {schema}.audit a set detail = null where a.detail is not null and a.at >= failed_since;
+
+        perform {schema}.erase_inbox_rows(inbox.consumers, inbox.ids, inbox.letters);
+        perform {schema}.erase_leftovers();
+        if messages.seqs <> '{}' then
+            unsent := {schema}.erase_messages(messages.seqs);
+        end if;
+        perform {schema}.note_decision('erase',
+            format('unsent %s, timers %s, prepared %s, edits %s, dead letters %s',
+                   unsent, cardinality(waiting.timer_ids), cardinality(prepared), edits, inbox.erased),
+            cardinality(messages.seqs));
+    end if;
+    counts := jsonb_build_object(
+        'messages', cardinality(messages.seqs), 'unsent', unsent, 'timers', cardinality(waiting.timer_ids),
+        'prepared', cardinality(prepared), 'edits', edits, 'dead_letters', inbox.erased,
+        'tombstones', waiting.tombstones + messages.tombstones + inbox.tombstones,
+        'other_stores', inbox.other_stores, 'other_topics', inbox.other_topics,
+        'captured_tables', cardinality(captured));
+    if subjects @> '{"details": true}' then
+        return counts || jsonb_build_object('details', jsonb_build_object(
+            'store', stores[1], 'other_stores', inbox.store_names, 'captured_tables', captured,
+            'message_ids', case when dry_run then messages.ids else '{}' end,
+            'matched', array(
+                select distinct case when starts_with(t, 'b')
+                                     then 'k' || convert_from(decode(substr(t, 2), 'hex'), 'UTF8') else t end
+                  from unnest(waiting.matched || messages.matched || inbox.matched) t)));
+    end if;
+    return counts;
+end
 $$;
 
 create or replace function {schema}.set_up_relay() returns void

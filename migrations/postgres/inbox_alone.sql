@@ -1,5 +1,5 @@
 
--- The functions run with the privileges of whoever owns the inbox.
+-- The functions run with the privileges of the inbox's owner.
 do $$
 declare
     keeper constant oid := (select c.relowner from pg_class c where c.oid = '{schema_in_text}.inbox'::regclass);
@@ -10,15 +10,26 @@ begin
           from pg_proc p, unnest(array['revoke all on function %s from public', 'alter function %s owner to %s']) s
          where p.pronamespace = '{schema_in_text}'::regnamespace
            and p.proname in (
-               'inbox_add', 'inbox_append', 'inbox_applied', 'inbox_authorize', 'inbox_blocker', 'inbox_check',
-               'inbox_claim', 'inbox_claim_one', 'inbox_defer', 'inbox_due', 'inbox_failures', 'inbox_fetch',
-               'inbox_figures', 'inbox_heartbeat', 'inbox_identify', 'inbox_is_clean', 'inbox_jobs',
-               'inbox_key_waits', 'inbox_lane_of', 'inbox_letter_lane', 'inbox_open_lane', 'inbox_sample',
-               'inbox_store_lane',
-               'inbox_leased', 'inbox_limit_idle', 'inbox_may_read', 'inbox_pick', 'inbox_queued',
-               'inbox_queues', 'inbox_ready', 'inbox_ready_from', 'inbox_redrive', 'inbox_release',
-               'inbox_remove', 'inbox_requeue', 'inbox_reserve', 'inbox_review', 'inbox_rows', 'inbox_start',
-               'inbox_sweep', 'inbox_take', 'inbox_unreadable', 'inbox_verify', 'prune_inbox', 'report_consumer')
+               'inbox_add', 'inbox_add_classify', 'inbox_add_expiries', 'inbox_add_insert',
+               'inbox_add_unblock', 'inbox_admit_instance', 'inbox_append', 'inbox_applied',
+               'inbox_authorize', 'inbox_blocker', 'inbox_check', 'inbox_claim',
+               'inbox_claim_accept_batch', 'inbox_claim_dequeue_batch', 'inbox_claim_each',
+               'inbox_claim_one', 'inbox_defer', 'inbox_due', 'inbox_failures', 'inbox_fetch',
+               'inbox_figures', 'inbox_heartbeat', 'inbox_heartbeat_detect_crashes',
+               'inbox_heartbeat_prune', 'inbox_heartbeat_record', 'inbox_heartbeat_report_age',
+               'inbox_heartbeat_report_count', 'inbox_held_lane', 'inbox_identify',
+               'inbox_is_clean', 'inbox_jobs', 'inbox_key_waits', 'inbox_lane_of', 'inbox_leased',
+               'inbox_letter_lane', 'inbox_limit_idle', 'inbox_may_read', 'inbox_open_lane',
+               'inbox_pick', 'inbox_pick_ready', 'inbox_pick_retries', 'inbox_queued',
+               'inbox_queues', 'inbox_ready', 'inbox_ready_from', 'inbox_redrive',
+               'inbox_redrive_add', 'inbox_reference_copy', 'inbox_reference_count',
+               'inbox_reference_id', 'inbox_reference_lane', 'inbox_references_are_complete',
+               'inbox_release', 'inbox_remove', 'inbox_requeue', 'inbox_requeue_await_handler',
+               'inbox_requeue_dead_letter', 'inbox_requeue_is_done', 'inbox_requeue_schedule',
+               'inbox_requeue_undo_accept', 'inbox_requeue_update_lane', 'inbox_reserve',
+               'inbox_review', 'inbox_rows', 'inbox_sample', 'inbox_start', 'inbox_store_lane',
+               'inbox_sweep', 'inbox_sweep_empty_lanes', 'inbox_sweep_stuck_lanes', 'inbox_take',
+               'inbox_unreadable', 'inbox_verdict', 'inbox_verify', 'prune_inbox', 'report_consumer')
         union all
         -- Only where it changes, because this waits for every handler.
         select format('alter table %s owner to %s', c.oid::regclass, keeper::regrole) from pg_class c

@@ -150,6 +150,7 @@ const POSTGRES: &[(i64, &str, &str)] = &[
     (30, "changes", concat!(
         include_str!("../postgres/0030_before.sql"),
         include_str!("../postgres/0030_functions.sql"),
+        include_str!("../postgres/0030_last.sql"),
     )),
 ];
 

@@ -10,10 +10,17 @@ macro_rules! upgrade {
     () => {
         concat!(
             include_str!("../schema/postgres/16_inbox_backlog.sql"),
+            include_str!("../schema/postgres/16_inbox_claim.sql"),
             include_str!("../schema/postgres/16_inbox_contract.sql"),
+            include_str!("../schema/postgres/16_inbox_encoding.sql"),
+            include_str!("../schema/postgres/16_inbox_heartbeat.sql"),
             include_str!("../schema/postgres/16_inbox_lanes.sql"),
             include_str!("../schema/postgres/16_inbox_queue.sql"),
-            include_str!("../postgres/inbox_alone.sql")
+            include_str!("../schema/postgres/16_inbox_queue_append.sql"),
+            include_str!("../schema/postgres/16_inbox_queue_fetch.sql"),
+            include_str!("../schema/postgres/16_inbox_requeue.sql"),
+            include_str!("../postgres/inbox_alone.sql"),
+            include_str!("../postgres/0030_last.sql")
         )
     };
 }
@@ -26,7 +33,7 @@ pub const POSTGRES_CONSUMERS: &str = concat!(
 );
 
 /// What other logins than the owner need. The column is added only once, because that takes a lock.
-const SHARED: &str = concat!(
+const FOR_ROLES: &str = concat!(
     "do $$
 begin
     if not exists (select from pg_attribute
@@ -69,7 +76,7 @@ pub fn postgres_inbox_functions(schema: &str, from: Option<i64>) -> String {
 /// Returns the SQL that lets the outbox's roles, and so consumers in every language, use an inbox
 /// whose functions are current. It can be run again.
 pub fn postgres_inbox_roles(schema: &str) -> String {
-    in_schema(&ascii(SHARED), schema)
+    in_schema(&ascii(FOR_ROLES), schema)
 }
 
 #[cfg(test)]
@@ -80,12 +87,24 @@ mod tests {
     #[test]
     fn every_function_is_revoked_from_public() {
         let listed = include_str!("../postgres/inbox_alone.sql");
-        let sql = [POSTGRES_CONSUMERS, SHARED].concat();
+        let sql = [POSTGRES_CONSUMERS, FOR_ROLES].concat();
         let definitions: Vec<_> = sql.split("replace function {schema}.").skip(1).collect();
         assert!(!definitions.is_empty());
         for definition in definitions {
             let (name, _) = definition.split_once('(').expect("parameters");
             assert!(listed.contains(&format!("'{name}'")), "{name}");
+        }
+    }
+
+    /// `inbox_verdict` returns null for a misspelled name.
+    #[test]
+    fn every_verdict_has_a_letter() {
+        let letters = include_str!("../schema/postgres/16_inbox_encoding.sql");
+        let calls: Vec<_> = POSTGRES_CONSUMERS.split("_verdict('").skip(1).collect();
+        assert!(!calls.is_empty());
+        for call in calls {
+            let (name, _) = call.split_once('\'').expect("a literal");
+            assert!(letters.contains(&format!("when '{name}' then")), "{name}");
         }
     }
 }

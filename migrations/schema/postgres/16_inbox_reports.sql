@@ -1,8 +1,8 @@
 -- Reports of consumers and about them, and pruning. Like the contract's functions, these need no outbox.
 
--- Leaves how far a consumer is, as the library's do by themselves. Each of several processes gives
--- a name of its own. Every writer may call it, so names that nobody has registered are bounded, and
--- a call never waits for another one: what is not noted now is with the next.
+-- Stores a consumer's progress, as the client packages do by themselves. Each process passes its own
+-- instance name. Every writer may call it, so the number of unregistered names is limited. A call
+-- waits at most 100 ms for another one, and then leaves the report to the next call.
 create or replace function {schema}.report_consumer(consumer text, waits_since timestamptz default null,
     waiting bigint default null, instance text default '') returns void
 language plpgsql volatile security definer
@@ -10,8 +10,6 @@ set search_path = pg_catalog, pg_temp
 set lock_timeout = '100ms'
 as $$
 declare
-    consumers_max constant bigint := 1000;
-    instances_max constant bigint := 100;
     registered constant boolean := {schema}.inbox_authorize(consumer);
     problem text;
 begin
@@ -23,30 +21,7 @@ begin
     elsif not exists (select from {schema}.inbox_consumer c
                        where c.consumer = report_consumer.consumer and c.instance = report_consumer.instance)
     then
-        -- Each deployment may bring new names. Those that have been silent for longest make room.
-        delete from {schema}.inbox_consumer where ctid = any (array(
-            select c.ctid from {schema}.inbox_consumer c
-             where c.consumer = report_consumer.consumer and c.login = session_user
-               and c.reported_at < clock_timestamp() - interval '30 seconds'
-             order by c.reported_at
-             limit greatest(0, (select count(*) + 1 - instances_max from {schema}.inbox_consumer c
-                                 where c.consumer = report_consumer.consumer and c.login = session_user))
-               for update skip locked));
-        if (select count(*) from {schema}.inbox_consumer c
-             where c.consumer = report_consumer.consumer and c.login = session_user) >= instances_max
-        then
-            problem := format('consumer %s has %s instances, which is the limit: give a process the same name '
-                              'when it starts again', consumer, instances_max);
-        elsif not registered
-           and not exists (select from {schema}.inbox_consumer c where c.consumer = report_consumer.consumer)
-           and greatest((select count(distinct c.consumer) from {schema}.inbox_consumer c),
-                        (select 4 * count(distinct c.consumer) from {schema}.inbox_consumer c
-                          where c.login = session_user)) >= consumers_max
-        then
-            problem := format('%s consumers are known here, or a quarter of them from this login, which is the '
-                              'limit for those that are not in %I.consumer: delete old ones from inbox_consumer, '
-                              'or register this one', consumers_max, {schema_literal});
-        end if;
+        problem := {schema}.inbox_admit_instance(consumer, registered);
     end if;
     if problem is not null then
         raise exception using errcode = '22023', message = problem, hint = 'Nothing was written.';
@@ -60,9 +35,46 @@ begin
             on conflict on constraint inbox_consumer_pkey do update
                set waits_since = excluded.waits_since, waiting = excluded.waiting, reported_at = clock_timestamp();
     exception when lock_not_available then
-        -- Somebody else says something of it in a transaction that is not over.
+        -- Another open transaction has reported for this consumer.
         null;
     end;
+end
+$$;
+
+-- Makes room for the report of a new process. Returns the limit that it would exceed, or null.
+create or replace function {schema}.inbox_admit_instance(p_consumer text, p_registered boolean) returns text
+language plpgsql volatile
+as $$
+declare
+    consumers_max constant bigint := 1000;
+    instances_max constant bigint := 100;
+    problem text;
+begin
+    -- Each deployment may bring new names. Those that have been silent for longest make room.
+    delete from {schema}.inbox_consumer where ctid = any (array(
+        select c.ctid from {schema}.inbox_consumer c
+         where c.consumer = p_consumer and c.login = session_user
+           and c.reported_at < clock_timestamp() - interval '30 seconds'
+         order by c.reported_at
+         limit greatest(0, (select count(*) + 1 - instances_max from {schema}.inbox_consumer c
+                             where c.consumer = p_consumer and c.login = session_user))
+           for update skip locked));
+    if (select count(*) from {schema}.inbox_consumer c
+         where c.consumer = p_consumer and c.login = session_user) >= instances_max
+    then
+        problem := format('consumer %s has %s instances, which is the limit: give a process the same name '
+                          'when it starts again', p_consumer, instances_max);
+    elsif not p_registered
+       and not exists (select from {schema}.inbox_consumer c where c.consumer = p_consumer)
+       and greatest((select count(distinct c.consumer) from {schema}.inbox_consumer c),
+                    (select 4 * count(distinct c.consumer) from {schema}.inbox_consumer c
+                      where c.login = session_user)) >= consumers_max
+    then
+        problem := format('%s consumers are known here, or a quarter of them from this login, which is the '
+                          'limit for those that are not in %I.consumer: delete old ones from inbox_consumer, '
+                          'or register this one', consumers_max, {schema_literal});
+    end if;
+    return problem;
 end
 $$;
 

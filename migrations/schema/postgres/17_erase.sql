@@ -298,6 +298,33 @@ begin
 end
 $$;
 
+-- Deletes dead letters and queued messages, and lets their keys continue. The arrays have one element
+-- for each, and `letters` is null for a queued message. This runs with the settings of erase.
+create function {schema}.erase_inbox_rows(row_consumers text[], ids uuid[], letters bigint[]) returns void
+language plpgsql volatile
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    consumers text[];
+    lanes uuid[];
+begin
+    -- inbox_final keeps the broker's copy of a deferred message from being applied.
+    with dropped as (
+        delete from {schema}.inbox_deferred d
+         using unnest(row_consumers, ids, letters) f (consumer, id, letter)
+         where d.consumer = f.consumer collate "C" and d.message_id = f.id
+           and (f.letter is null or d.blocked)
+        returning d.consumer, d.message_id, d.copy, d.lane),
+    final as (
+        insert into {schema}.inbox_final select d.consumer, d.message_id, d.copy from dropped d
+            on conflict do nothing)
+    select array_agg(d.consumer), array_agg(d.lane) into consumers, lanes from dropped d;
+    delete from {schema}.inbox_dead d where d.id = any (letters);
+    perform {schema}.inbox_release(f.consumer, null, array_agg(f.lane))
+       from unnest(consumers, lanes) f (consumer, lane) group by f.consumer order by f.consumer;
+end
+$$;
+
 -- Erases the subjects' data, or only counts it. `subjects` is an object with the arrays keys, ids and
 -- topics, and with headers: an object of names and arrays of values. Its fields store, inbox_stores
 -- and inbox_topics select among the inbox's rows. Returns the counts. With the field details, it
@@ -323,8 +350,6 @@ declare
     waiting record;
     messages record;
     inbox record;
-    consumers text[];
-    lanes uuid[];
     failed_since timestamptz;
     unsent bigint := 0;
     prepared uuid[];
@@ -409,21 +434,7 @@ begin
                  or m.id in (select f.message_id from {schema}.inbox_final f)));
         update {schema}.audit a set detail = null where a.detail is not null and a.at >= failed_since;
 
-        -- inbox_final keeps the broker's copy of a deferred message from being applied.
-        with dropped as (
-            delete from {schema}.inbox_deferred d
-             using unnest(inbox.consumers, inbox.ids, inbox.letters) f (consumer, id, letter)
-             where d.consumer = f.consumer collate "C" and d.message_id = f.id
-               and (f.letter is null or d.blocked)
-            returning d.consumer, d.message_id, d.copy, d.lane),
-        final as (
-            insert into {schema}.inbox_final select d.consumer, d.message_id, d.copy from dropped d
-                on conflict do nothing)
-        select array_agg(d.consumer), array_agg(d.lane) into consumers, lanes from dropped d;
-        delete from {schema}.inbox_dead d where d.id = any (inbox.letters);
-        perform {schema}.inbox_release(f.consumer, null, array_agg(f.lane))
-           from unnest(consumers, lanes) f (consumer, lane) group by f.consumer order by f.consumer;
-
+        perform {schema}.erase_inbox_rows(inbox.consumers, inbox.ids, inbox.letters);
         perform {schema}.erase_leftovers();
         if messages.seqs <> '{}' then
             unsent := {schema}.erase_messages(messages.seqs);
