@@ -1,17 +1,18 @@
--- Before any migration, in its transaction: the schema and the list of migrations are there, nobody else migrates, and
--- nothing in the schema belongs to a stranger.
+-- Runs before each migration, in its transaction. It creates the schema and its history table, locks
+-- out other migrations, and checks that no untrusted role owns anything in the schema.
 --
--- The lock is on the list itself: only who may change it can hold one, where an advisory lock is free to all.
+-- It locks the history table, because that needs a privilege. Any role could hold an advisory lock.
 --
--- Whoever owns the schema, something in it, or the function behind a trigger there, could have it run something with
--- the rights of the role that migrates now. So the owner must be that role; one that has at least its rights; or one that
--- it was told to trust. A trigger has no owner: whoever was allowed to make one can, so only the outbox's own will do.
+-- The owner of the schema, of an object in it or of a trigger's function could run code with the
+-- privileges of the migrating role. So that owner must be the migrating role, have at least its
+-- privileges, or be named as trusted. A trigger has no owner, and any role with the privilege could
+-- have created it, so only the outbox's own are accepted.
 --
--- Everything is looked at by the schema's oid, for one that belongs to a stranger may change its name at any time.
+-- The checks use the schema's oid, because an untrusted owner could rename the schema at any time.
 do $$
 declare
-    home oid;
-    stranger record;
+    schema_oid oid;
+    untrusted record;
 begin
     if not exists (select from pg_namespace where nspname = {schema_literal}) then
         create schema {schema};
@@ -28,8 +29,8 @@ begin
         );
     end if;
     lock table {schema}._migrations in share row exclusive mode;
-    select n.oid into home from pg_namespace n where n.nspname = {schema_literal};
-    select pg_describe_object(o.class, o.oid, 0) as what, r.rolname as owner into stranger
+    select n.oid into schema_oid from pg_namespace n where n.nspname = {schema_literal};
+    select pg_describe_object(o.class, o.oid, 0) as what, r.rolname as owner into untrusted
       from pg_namespace n
      cross join lateral (
            select 0 as place, 'pg_namespace'::regclass as class, n.oid, n.nspowner as owner
@@ -46,7 +47,7 @@ begin
              join pg_class c on c.oid = t.tgrelid where c.relnamespace = n.oid) o
       join pg_roles r on r.oid = o.owner
       join pg_roles me on me.rolname = current_user
-     where n.oid = home
+     where n.oid = schema_oid
        and r.oid <> me.oid and not r.rolsuper and r.rolname <> {trusted}
        and (o.place = 0 or r.rolname <> 'outbox_owner')
        -- Release 3d6b46d gave the message table to this role. It is trusted unless an untrusted login is a member.
@@ -59,8 +60,8 @@ begin
        and not (r.rolname = 'pg_database_owner'
                 and exists (select from pg_database d join pg_roles dba on dba.oid = d.datdba
                              where d.datname = current_database() and (dba.rolsuper or dba.oid = me.oid))
-                and exists (select from pg_proc p where p.pronamespace = home and p.proname = 'lock_outgoing')
-                and not exists (select from pg_proc p where p.pronamespace = home
+                and exists (select from pg_proc p where p.pronamespace = schema_oid and p.proname = 'lock_outgoing')
+                and not exists (select from pg_proc p where p.pronamespace = schema_oid
                                    and has_function_privilege('public', p.oid, 'execute')))
        and (me.rolsuper or not pg_has_role(r.oid, me.oid, 'usage'))
      order by o.place, o.oid
@@ -68,29 +69,29 @@ begin
     if found then
         raise exception using errcode = '42501',
             message = format('%s belongs to %s: what that role has put there would run with the rights of %s',
-                             stranger.what, stranger.owner, current_user),
-            hint = format('migrate as %s; or, if you trust it, say --trust-owner %1$s', stranger.owner);
+                             untrusted.what, untrusted.owner, current_user),
+            hint = format('migrate as %s; or, if you trust it, say --trust-owner %1$s', untrusted.owner);
     end if;
-    select pg_describe_object('pg_trigger'::regclass, t.oid, 0) as what into stranger
+    select pg_describe_object('pg_trigger'::regclass, t.oid, 0) as what into untrusted
       from pg_trigger t
       join pg_class c on c.oid = t.tgrelid
       join pg_roles me on me.rolname = current_user
-     where c.relnamespace = home and not t.tgisinternal and (me.rolsuper or c.relname = '_migrations')
+     where c.relnamespace = schema_oid and not t.tgisinternal and (me.rolsuper or c.relname = '_migrations')
        and (c.relname, t.tgname) not in (('lease', 'lease_changed'), ('lease', 'lease_goes_on'), ('lease', 'lease_login'),
                                           ('route', 'route_changed'), ('request', 'audit_request'), ('request', 'audit_cancel'),
                                           ('destination', 'audit_destination'), ('keeping', 'audit_retention'),
                                           ('inbox', 'inbox_forgotten'))
        -- Those of `outbox protect`. A WHEN clause could call any function.
        and not (t.tgqual is null and t.tgfoid in (select p.oid from pg_proc p
-                                                   where p.pronamespace = home and p.proname = 'keep_unsent'))
+                                                   where p.pronamespace = schema_oid and p.proname = 'keep_unsent'))
      limit 1;
     if found then
         raise exception using errcode = '42501',
-            message = format('%s is none of the outbox''s, and would run with the rights of %s', stranger.what,
+            message = format('%s is none of the outbox''s, and would run with the rights of %s', untrusted.what,
                              current_user),
             hint = 'drop it; make it again afterwards, if it is yours';
     end if;
-    if not exists (select from pg_namespace n where n.oid = home and n.nspname = {schema_literal}) then
+    if not exists (select from pg_namespace n where n.oid = schema_oid and n.nspname = {schema_literal}) then
         raise exception using errcode = '42501',
             message = format('schema %s was replaced by another one meanwhile', {schema_literal}),
             hint = 'look who may create schemas in this database';

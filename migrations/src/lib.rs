@@ -1,8 +1,14 @@
-//! The SQL schema of the outbox, one folder for each store.
+//! The SQL schema of the outbox, one directory for each store.
 //!
 //! This crate embeds the migrations and inserts the schema's name. The store crates run them.
 //! `schema/` holds the current tables and functions as readable files. An empty PostgreSQL database
 //! gets those.
+//!
+//! - `postgres`, `mysql`, `sqlite`: each store's migrations. `history` compares them with a store's.
+//! - `postgres_install`, `postgres_restore`, `postgres_inbox`: a new schema, one from a schema-only
+//!   dump, and an inbox without an outbox.
+//! - `postgres_script`, `tools`: scripts for DBAs and migration tools.
+//! - `derive`: the code of `cargo xtask schema`.
 
 #[cfg(test)]
 mod derive;
@@ -59,7 +65,7 @@ pub fn quote_identifier(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
-/// `text` as an SQL literal, whatever `standard_conforming_strings` says.
+/// `text` as an SQL literal, whatever the value of `standard_conforming_strings`.
 pub fn quote_literal(text: &str) -> String {
     let doubled = text.replace('\'', "''");
     if doubled.contains('\\') {

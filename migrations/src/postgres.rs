@@ -209,7 +209,7 @@ pub struct PostgresMigration {
     pub description: &'static str,
     /// Its statements, including the one that records it. They are run in one transaction.
     pub sql: String,
-    /// Of its text: a schema that was made from another one is not ours.
+    /// The checksum of its text. A schema that has recorded another one is rejected.
     pub checksum: Vec<u8>,
 }
 
@@ -279,7 +279,7 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
     })
 }
 
-/// As sqlx's migrator computes it, which wrote the older ones.
+/// The checksum of sqlx's migrator, which recorded the older migrations.
 pub(crate) fn checksum(text: &str) -> Vec<u8> {
     Sha384::digest(text).to_vec()
 }
@@ -292,9 +292,9 @@ pub fn postgres(schema: &str) -> Vec<PostgresMigration> {
         .collect()
 }
 
-/// What comes before each migration, in its transaction: makes `schema` and its list of migrations where they are
-/// missing, keeps others from migrating, and refuses what belongs to a role that is neither this one nor
-/// `trusted`.
+/// Returns the SQL that precedes each migration in its transaction. It creates `schema` and its
+/// history table if they are missing, and locks out other migrations. It rejects objects whose
+/// owner is neither the current role nor `trusted`.
 pub fn postgres_prepare(schema: &str, trusted: Option<&str>) -> String {
     let trusted = quote_literal(trusted.unwrap_or_default());
     in_schema(PREPARE, schema).replace("{trusted}", &trusted)

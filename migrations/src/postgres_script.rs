@@ -32,8 +32,9 @@ const CHECK: &str = include_str!("../postgres/script_check.sql");
 const LOCKS: &str = include_str!("../postgres/script_locks.sql");
 const REPEATABLE: &str = include_str!("../postgres/script_repeatable.sql");
 
-/// Everything that brings `schema` from the version `from` (0: nothing is there) to `to`, as plain SQL for other
-/// tools, to be run in one transaction. From 0 to the current version, it is the current schema and no migration.
+/// Returns plain SQL, for other tools, that brings `schema` from the version `from` (0 if it is not
+/// installed) to `to`. Run it in one transaction. From 0 to the current version, it is the current
+/// schema and no migration.
 pub fn postgres_script(schema: &str, from: i64, to: i64, trusted: Option<&str>) -> String {
     let opening = opening(schema, from).replace("{from}", &from.to_string());
     let mut script = format!(

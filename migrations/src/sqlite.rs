@@ -5,7 +5,7 @@
 pub struct Script {
     /// Steps count up from 1 without a hole.
     pub version: i64,
-    /// What it makes, in a word.
+    /// What it creates, in a word.
     pub description: &'static str,
     /// Its statements. They are run once each, all in one transaction.
     pub sql: &'static str,
@@ -103,8 +103,8 @@ pub const SQLITE_INBOX: &str = concat!(
     include_str!("../sqlite/0007_consumers.sql")
 );
 
-/// Rebuilds the inbox's table of dead letters, so that none takes the place or the number of another one, and has the file note
-/// what is forgotten.
+/// Rebuilds the inbox's table of dead letters, so that none replaces another or reuses its id. It
+/// also makes the inbox record how far it was pruned.
 pub const SQLITE_INBOX_LETTERS: &str = include_str!("../sqlite/0010_forgetting.sql");
 
 /// Indexes the inbox for pruning. Running it again does nothing.

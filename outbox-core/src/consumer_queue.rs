@@ -14,9 +14,9 @@ pub struct ConsumerQueue {
     pub waiting: u64,
     /// Seconds since the oldest of them was enqueued.
     pub oldest_seconds: Option<u64>,
-    /// Messages whose handler reports that what it calls is unavailable.
+    /// Messages whose handler reports that a dependency is unavailable.
     pub unavailable: u64,
-    /// The longest that one of them has been reported so.
+    /// The longest that one of them has been waiting for its dependency.
     pub unavailable_seconds: Option<u64>,
     /// The handler's error for one of them.
     pub unavailable_reason: Option<String>,

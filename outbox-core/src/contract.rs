@@ -1,5 +1,4 @@
-//! The database's side of the consumer contract: the calls that `docs/internals/consumers.md`
-//! describes.
+//! The database's side of the consumer contract: the calls that `consumer/README.md` describes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -121,7 +120,8 @@ pub struct InboxClaim<'a> {
 /// The result of `inbox_claim`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InboxTicket {
-    /// One letter for each message: `a`, `d`, `f`, `s` or `w`.
+    /// One letter for each message: `a` (apply), `d` (duplicate), `f` (dead-lettered), `s` (defer)
+    /// or `w` (waiting).
     pub verdicts: String,
     /// Names the transaction.
     pub ticket: String,

@@ -62,7 +62,7 @@ type DeadLetter struct {
 	Error string
 }
 
-// DeadLetterHandler is told of dead letters. It is an interface, because a field of a function type
+// DeadLetterHandler receives dead letters. It is an interface, because a field of a function type
 // would keep a Config from being compared.
 type DeadLetterHandler interface {
 	HandleDeadLetter(ctx context.Context, letter DeadLetter) error

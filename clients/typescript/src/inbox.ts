@@ -89,7 +89,7 @@ export function acceptOnPostgres(entry: InboxEntry, transaction: string): Statem
 
 /**
  * Checks that the transaction is intact, because COMMIT of an aborted transaction reports success.
- * Also makes the commit durable, because the broker is told next and will not redeliver.
+ * Also makes the commit durable, because the broker gets the ack next and will not redeliver.
  */
 async function prepareCommit(query: Query, xid: string): Promise<void> {
   const statement = sql`

@@ -1,8 +1,8 @@
 -- The audit trail of operators' decisions (docs/operations/roles.md).
 
--- Who decided what, when, and about how many messages. Triggers and functions of the schema write
--- it, with the rights of its owner: whoever decides can neither leave it out nor say that it was
--- somebody else (docs/operations/roles.md).
+-- One row for each decision, with its login, its time and its number of messages. The schema's
+-- triggers and functions write it with their owner's privileges, so an operator can neither omit a
+-- row nor forge its login (docs/operations/roles.md).
 create table {schema}.audit (
     id       bigint      not null generated always as identity constraint audit_pkey primary key,
     at       timestamptz not null default clock_timestamp(),

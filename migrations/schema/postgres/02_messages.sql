@@ -1,14 +1,13 @@
 -- The message table, its partitions, and the settings of topics.
 
--- The log. The order of the columns matters:
---   xid stands before seq, so that its default is evaluated first. A transaction therefore has its
---   xid before it takes a seq, which is what makes a fence of a gap sound (docs/internals/gaps.md).
---   seq is GENERATED ALWAYS with CACHE 1: a cached or hand-picked seq would commit below a fence.
---   created_at is clock_timestamp(), not now(): it is taken beside the seq, so that it grows with
---   seq up to the concurrency of the writers, and "start at time T" can search the log by seq. now() is
---   the start of the transaction, hours old in a long one.
--- NULL stands for the usual value (content type application/json, no headers) to save WAL.
--- Topic and key compare by bytes (COLLATE "C"): cheaper, and safe from a collation upgrade.
+-- The message table. The order of the columns matters: xid comes before seq, so that its default is
+-- evaluated first. A transaction therefore has its xid before it takes a seq, which is what makes a
+-- gap fence sound (docs/internals/gaps.md). seq is GENERATED ALWAYS with CACHE 1: a cached or
+-- hand-picked seq would commit below a fence. created_at is clock_timestamp(), not now(): it is
+-- taken beside the seq, so that it grows with seq up to the concurrency of the writers, and "start
+-- at time T" can search the table by seq. now() is the start of the transaction, hours old in a
+-- long one. NULL stands for the usual value (content type application/json, no headers) to save
+-- WAL. Topic and key compare by bytes (COLLATE "C"): cheaper, and safe from a collation upgrade.
 create table {schema}.message (
     xid           xid8        not null default pg_current_xact_id(),
     seq           bigint      not null generated always as identity
@@ -28,13 +27,13 @@ create table {schema}.message (
 comment on table {schema}.message is
     'Append-only log of enqueued messages, partitioned by seq. Written by the enqueue functions only.';
 
--- The net: an insert never fails because a partition is missing. Its first row is an alert.
+-- The default partition, so that no insert fails for lack of one. A row in it fires an alert.
 create table {schema}.message_default
     (like {schema}.message including all excluding identity);
 alter table {schema}.message attach partition {schema}.message_default default;
 
--- The first partitions, 1,000,000 seqs each; house-keeping attaches more, well ahead. Made by LIKE
--- and ATTACH, because CREATE … PARTITION OF would lock the log against writers.
+-- The first partitions, 1,000,000 seqs each; maintenance attaches more, well ahead. Made by LIKE
+-- and ATTACH, because CREATE … PARTITION OF would lock the message table against writers.
 do $$
 declare
     width constant bigint := 1000000;
@@ -51,7 +50,7 @@ end
 $$;
 
 -- Messages that outlive their partition: something (a schedule, a parked key, a dead letter) still
--- needs them. Same columns; no defaults, for it holds copies.
+-- needs them. Same columns; no defaults, because it holds copies.
 create table {schema}.kept (
     xid           xid8        not null,
     seq           bigint      not null constraint kept_pkey primary key,
@@ -77,21 +76,21 @@ create table {schema}.topic (
 -- statistics the planner assumes ten pages, and an index scan costs more to start than reading one.
 analyze (skip_locked) {schema}.topic;
 
--- Keys of strict topics that were locked: by hash, so that two keys that collide wait for each
--- other, and nothing worse. A row says nothing but that it can be locked; it may go whenever nobody
--- holds it.
+-- One row to lock for each key of a strict topic, by hash. A collision only makes two keys wait for
+-- each other. A row has no other content, and may be deleted whenever it is not locked.
 create table {schema}.strict_key (
     hash bigint not null constraint strict_key_pkey primary key
 );
 
--- How far a file was imported: moves in the transaction that enqueues its lines.
+-- The progress of each imported file. It advances in the transaction that enqueues the lines.
 create table {schema}.import (
     source   text   not null constraint import_pkey primary key,
     position bigint not null
 );
 
--- The partitions of the log, with lo included and hi not; both are NULL for the default partition.
--- detaching: left over from a DETACH CONCURRENTLY that did not finish; its rows are invisible.
+-- The partitions of the message table, with lo included and hi not; both are NULL for the default
+-- partition. detaching: left over from a DETACH CONCURRENTLY that did not finish; its rows are
+-- invisible.
 create function {schema}.partitions()
 returns table (name text, oid oid, lo bigint, hi bigint, is_default boolean, detaching boolean)
 language sql stable
@@ -133,7 +132,7 @@ begin
 end
 $$;
 
--- Rows in the default partition, counted up to 1,000,000: the first one is an alert.
+-- Rows in the default partition, counted up to 1,000,000: the first one fires an alert.
 create function {schema}.default_rows() returns bigint
 language sql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -142,10 +141,9 @@ as $$
     select count(*) from (select from {schema}.message_default limit 1000000) r
 $$;
 
--- The first seq whose message was created at that time or later, or the next one to come. By
--- halves, for created_at grows with seq: it is taken beside it, so the two differ by no more than
--- the writers' concurrency (and by what the server's clock was set back). Callers allow some
--- seconds.
+-- The first seq whose message was created at that time or later, or else the next unused seq. It is
+-- a binary search: created_at is taken with the seq, so their orders differ only among concurrent
+-- writers, or after the server's clock was set back. Callers allow a margin of some seconds.
 create function {schema}.seq_at(at timestamptz) returns bigint
 language plpgsql volatile
 set search_path = pg_catalog, pg_temp

@@ -98,8 +98,8 @@ begin
 end
 $$;
 
--- Many messages in the order of the arrays, which must be of one length (or NULL: nothing given).
--- All or none: a problem names the place of its message, counted from 1.
+-- Enqueues many messages, all or none, in the order of the arrays. Each array has the same length,
+-- or is NULL for an omitted argument. An error names its message's index, counted from 1.
 create function {schema}.enqueue_many_bytes(
     topics text[], payloads bytea[], content_types text[] default null, keys text[] default null,
     headers jsonb[] default null, deliver_after timestamptz[] default null,
@@ -226,8 +226,8 @@ as $$
             52, 1), 53, 1), 'hex')::uuid
 $$;
 
--- The lock that gives a strict topic its total order for each key. 64 bits of hash: two keys that
--- collide wait for each other, and nothing worse.
+-- The lock that gives a strict topic its total order for each key. 64 bits of hash: a collision
+-- only makes two keys wait for each other.
 create function {schema}.key_lock(topic text, key text) returns bigint
 language sql immutable parallel safe
 set search_path = pg_catalog, pg_temp
@@ -235,8 +235,8 @@ as $$
     select hashtextextended({schema_literal} || ' ' || topic || ' ' || key, 0)
 $$;
 
--- Gives a strict topic its total order for each key: whoever holds the row takes the key's next
--- seqs.
+-- Gives a strict topic its total order for each key: the transaction that locks the row takes the
+-- key's next seqs.
 create function {schema}.lock_hash(hash bigint) returns void
 language plpgsql volatile
 set search_path = pg_catalog, pg_temp

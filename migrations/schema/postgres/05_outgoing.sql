@@ -1,18 +1,18 @@
--- A cheaper way in for the library: `insert into outgoing (…) values (…)` as the service's own
+-- A cheaper enqueue for the library: `insert into outgoing (…) values (…)` as the service's own
 -- prepared statement.
 --
--- outgoing holds nothing and nobody reads it. Its rule turns an insert into one of the log, under
--- the same checks and behind the same lock as the enqueue functions. A rule is a parsed statement: its
--- names were resolved when it was created, whatever the caller's search_path says, and its tables
--- are used with the rights of the view's owner, so that a writer still holds no right on a table
--- and can name neither xid nor seq. The server plans it once for each session, as part of the
--- caller's statement. A function that runs with its owner's rights under a pinned path instead sets up
--- and checks all of that at each call, which cost twice the insert.
+-- The view outgoing is empty and never read. Its rule redirects an insert to the message table,
+-- with the same checks and lock as the enqueue functions. A rule is stored parsed: its names were
+-- resolved at its creation, whatever the caller's search_path, and it uses its tables with the
+-- privileges of the view's owner. So a writer still has no privilege on a table, and can set
+-- neither xid nor seq. The server plans the rule once for each session, as part of the caller's
+-- statement. A SECURITY DEFINER function with a pinned search_path repeats that setup at each call,
+-- which cost twice as much as the insert.
 --
--- The condition is evaluated before the row is: a strict key is locked before the seq is taken,
--- and a message that breaks a limit takes none.
+-- The condition is evaluated before the row: a strict key is locked before the seq is taken, and a
+-- message that exceeds a limit takes no seq.
 
--- True, or the error that says what is wrong. For a message that failed the rule's own quick check.
+-- Validates a message that failed the rule's quick check. Returns true, or raises its error.
 create function {schema}.check_outgoing(
     topic text, key text, payload bytea, content_type text, headers jsonb,
     deliver_after timestamptz, expires_at timestamptz
@@ -31,7 +31,7 @@ begin
 end
 $$;
 
--- True, once the lock of a strict key is held.
+-- Takes the lock of a strict key, and returns true.
 create function {schema}.lock_outgoing(topic text, key text) returns boolean
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -51,9 +51,9 @@ create view {schema}.outgoing as
 comment on view {schema}.outgoing is
     'Where the Rust library enqueues. Always empty: a rule writes what is inserted to the log.';
 
--- A rule puts the caller's expressions in place of new's columns, as often as they are named. So they are
--- named once, behind a fence for the planner (OFFSET 0): what is checked is what is stored, whatever a
--- function of the caller answers the second time.
+-- A rule substitutes the caller's expression for each mention of a column of NEW. So each is
+-- mentioned once, in a subquery that OFFSET 0 keeps from being flattened. The stored value is then
+-- the checked one, even if the caller passes a volatile function.
 create rule enqueue as on insert to {schema}.outgoing do instead
     insert into {schema}.message
         (id, topic, key, payload, content_type, headers, deliver_after, expires_at)

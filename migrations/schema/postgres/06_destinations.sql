@@ -1,8 +1,8 @@
 -- Destinations, their routes, and messages that no route covers.
 
--- Places messages go. config is the destination as declared (JSON); paused and control_version
--- are changed by operators. id is the order of creation: the first destination counts what no
--- route covers.
+-- One row for each destination. config is the destination as declared (JSON); paused and
+-- control_version are changed by operators. id is the order of creation: the first destination
+-- counts what no route covers.
 create table {schema}.destination (
     name            text        collate "C" not null constraint destination_pkey primary key,
     id              integer     not null generated always as identity
@@ -22,9 +22,10 @@ create table {schema}.destination (
     publisher       text        collate "C" not null
 );
 
--- A destination as the library writes it (outbox-core/src/destination.rs): its relays could read no other one, and
--- would stop. jsonb shows each value in one form, with the same spaces and order of keys, so its text can be compared.
--- Literals with a backslash are E strings: a script may be parsed with standard_conforming_strings off.
+-- config must have the form that the library writes (outbox-core/src/destination.rs), because
+-- relays stop at any other. jsonb shows each value in one form, with the same spaces and order of
+-- keys, so its text can be compared. Literals with a backslash are E strings: a script may be
+-- parsed with standard_conforming_strings off.
 alter table {schema}.destination add constraint destination_config_readable check ((
     jsonb_typeof(config -> 'name') = 'string' and config ->> 'name' = name
     and (config -> 'patterns')::text ~ E'^\\[("[A-Za-z0-9._*-]{1,249}"(, )?)*\\]$'
@@ -48,8 +49,8 @@ alter table {schema}.destination add constraint destination_config_readable chec
 alter table {schema}.destination add constraint destination_name_plain
     check (name ~ '^[a-z0-9_-]{1,63}$') not valid;
 
--- Which topics a destination covers, and for which stretch of the log (both ends included; an open
--- end is NULL). A change of patterns closes the old routes at the last seq and opens new ones.
+-- Which topics a destination covers, and for which range of seqs (both ends included; an open end
+-- is NULL). A change of patterns closes the old routes at the last seq and opens new ones.
 create table {schema}.route (
     id           bigint not null generated always as identity constraint route_pkey primary key,
     destination  text   collate "C" not null
@@ -64,8 +65,9 @@ create table {schema}.route (
 );
 create index route_destination_idx on {schema}.route (destination, from_seq);
 
--- Brokers know the last epoch of each name. One that is declared anew goes on behind it, or its
--- relays would be fenced as many times as it had leaders before.
+-- The last epoch of each former destination name, which brokers remember too. A destination that
+-- reuses the name continues after it. Otherwise its relays would be fenced once for each earlier
+-- leader.
 create table {schema}.removed (
     name  text collate "C" not null constraint removed_pkey primary key,
     epoch bigint not null
@@ -79,8 +81,8 @@ create table {schema}.unrouted (
     last  bigint not null
 );
 
--- Work that one at a time may do. A declaration locks its row, and maintenance the table. The rows
--- never change.
+-- Locks for work that must not run concurrently. A declaration locks its row, and maintenance the
+-- table. The rows never change.
 create table {schema}.turn (
     name text collate "C" not null constraint turn_pkey primary key
 );

@@ -1,9 +1,10 @@
 -- Relays, their leases and sessions, and the identity of the store.
 
--- Heart beats. A relay is dead when its beat has not changed for the TTL on the observer's clock;
--- the store's clock is never compared, beat_at is for people. Unlogged, so that a heartbeat costs only
--- its commit record. After a crash or a promotion, the owner of a lease has one TTL to beat again.
--- Autovacuum writes to logged catalogs, so it never analyzes the table and seldom vacuums it.
+-- Heartbeats. A relay is dead when its column beat has not changed for the TTL on the observer's
+-- clock. The store's clock is never compared, and beat_at is for display. Unlogged, so that a
+-- heartbeat costs only its commit record. After a crash or a promotion, the owner of a lease has
+-- one TTL to send a heartbeat again. Autovacuum writes to logged catalogs, so it never analyzes the
+-- table and seldom vacuums it.
 create unlogged table {schema}.relay (
     instance text        collate "C" not null constraint relay_pkey primary key,
     beat     bigint      not null,
@@ -94,7 +95,7 @@ create trigger lease_login before insert or update of epoch on {schema}.lease
     for each row execute function {schema}.lease_login();
 
 -- A change of routes voids what sessions have read ahead under the old ones: their next settle
--- finds another route_version, changes nothing, and they open again at the cursor. Whoever changes
+-- finds another route_version, changes nothing, and they open again at the cursor. A change of
 -- routes locks the lease row first, then reads the last seq, then writes the routes, in one
 -- transaction: the lock keeps the cursor from passing that seq under the old routes.
 create function {schema}.route_changed() returns trigger
@@ -110,8 +111,9 @@ $$;
 create trigger route_changed after insert or update or delete on {schema}.route
     for each row execute function {schema}.route_changed();
 
--- The next epoch of a lease that is still as it was seen; NULL when somebody else was faster. Waits
--- for a settle of the old owner, so that none commits after this.
+-- Claims a lease that has not changed since the caller read it, and returns its next epoch. Returns
+-- NULL if another relay was faster. It waits for a running settle of the old owner, so none commits
+-- afterwards.
 create function {schema}.claim(destination text, instance text, seen_owner text, seen_epoch bigint)
 returns bigint
 language plpgsql volatile security definer
@@ -130,7 +132,7 @@ begin
 end
 $$;
 
--- Gives a lease back, unless it was lost.
+-- Releases a lease, unless it was lost.
 create function {schema}.release(destination text, instance text, held_epoch bigint) returns void
 language sql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -139,8 +141,8 @@ as $$
      where l.destination = release.destination and l.owner = instance and coalesce(l.login, session_user) = session_user and l.epoch = held_epoch
 $$;
 
--- The living relay that leads a destination. The store's clock is not compared to decide who leads,
--- only to tell people, and to keep an operator from taking a destination from under a relay.
+-- The live relay that leads a destination. The store's clock never decides leadership. It serves
+-- only reports, and keeps an operator from taking a destination away from a running relay.
 create function {schema}.led_by(wanted text) returns text
 language sql volatile
 set search_path = pg_catalog, pg_temp
@@ -159,12 +161,12 @@ create unlogged table {schema}.session (
     started_at  timestamptz not null default pg_postmaster_start_time()
 ) with (fillfactor = 50);
 
--- Which history of seqs this is, and where the store was last at home.
+-- Identifies this history of seqs, and the server on which the store last ran.
 --
--- Whatever a database holds is copied with it, so no number in it can tell a copy from the
--- original: only where it runs can. The row is made by the first relay that opens the store, and
--- compared by each that opens it later (outbox-postgres/src/identity.rs). history is random:
--- brokers know the store's messages by it, and `outbox adopt` gives a copy one of its own.
+-- A copy of a database has all of its data, so only the server distinguishes it from the original.
+-- The first relay that opens the store creates the row, and each later one compares it
+-- (outbox-postgres/src/schema/identity.rs). history is random, and identifies the store's messages
+-- to brokers. `outbox adopt` gives a copy a new one.
 create table {schema}.identity (
     one        boolean     not null default true constraint identity_pkey primary key check (one),
     history    uuid        not null,
@@ -172,11 +174,11 @@ create table {schema}.identity (
     system     bigint      not null,
     database   bigint      not null,
     relation   bigint      not null,
-    -- Another one: a standby was promoted, or a backup was restored to a point in time.
+    -- It changes when a standby is promoted, or a backup is restored to a point in time.
     timeline   integer     not null,
-    -- The same: it is the very server that was running then.
+    -- The server's start time. If it is unchanged, the same server is still running.
     started_at timestamptz not null,
-    -- How relays reach it, the latest last: host:port/database.
+    -- The addresses at which relays have reached it, as host:port/database, the latest last.
     places     text[]      not null,
     constraint identity_started_at_finite check (isfinite(started_at)),
     constraint identity_started_at_in_time

@@ -4,7 +4,7 @@
 create sequence {schema}.flush_request;
 
 -- Cursors. Insert-only: one updated row gets slower with every settle while a snapshot is held. Two
--- tables take turns; house-keeping copies what is newest out of the idle one and truncates it.
+-- tables take turns; maintenance copies what is newest out of the idle one and truncates it.
 create sequence {schema}.progress_id cache 1;
 
 create table {schema}.progress_0 (
@@ -58,10 +58,10 @@ create view {schema}.progress as
                  order by b.id desc limit 1)) both_tables
             order by id desc limit 1) p;
 
--- When messages were sent, told apart by a reconciliation: a consumer has its time from then on,
--- and not from when they were created (docs/operations/reconcile.md). A message that simply goes through costs
--- nothing here: the rows of progress say when its turn was over, and what they said outlives their
--- tables, a row for each ten seconds.
+-- When messages were sent. Reconciliation measures a consumer's delay from then, not from their
+-- creation (docs/operations/reconcile.md). A message that is sent in order needs no row, because
+-- the progress rows show when the cursor passed it. This table keeps one of those for every ten
+-- seconds after their tables are truncated.
 create table {schema}.progress_history (
     destination  text           collate "C" not null
                  references {schema}.destination (name) on update cascade on delete cascade,
@@ -76,7 +76,7 @@ create table {schema}.progress_history (
 );
 create index progress_history_settled_idx on {schema}.progress_history (settled_at);
 
--- Messages that were sent out of their turn: retried, parked, or asked for again.
+-- Messages that were sent out of order: retried, parked or resent.
 create table {schema}.sent_late (
     destination text        collate "C" not null
                 references {schema}.destination (name) on update cascade on delete cascade,

@@ -47,7 +47,7 @@ create table {schema}.parked_key (
     constraint parked_key_pkey primary key (destination, topic, key)
 );
 
--- What operators asked for. Only the leader applies it, in a settle. At most 1,000 seqs a row.
+-- Operators' requests. Only the leader applies them, in a settle. At most 1,000 seqs a row.
 create table {schema}.request (
     id          bigint      not null generated always as identity constraint request_pkey primary key,
     destination text        collate "C" not null,
@@ -66,13 +66,13 @@ create index request_open_idx on {schema}.request (destination, (rate is not nul
     where applied_at is null;
 create index request_applied_idx on {schema}.request (applied_at) where applied_at is not null;
 
--- What became of messages, all of it or nothing. Answers this transaction's xid, which is taken
--- after every page that the session has read; NULL, and writes nothing, when the lease is lost or
+-- Writes the outcome of a batch atomically. Returns this transaction's xid, which is taken after
+-- every page that the session has read. Returns NULL, and writes nothing, when the lease is lost or
 -- the routes were changed.
 --
 -- The lease row is locked first, so that a takeover waits for this and this for a takeover; each
--- statement behind it sees what was committed until then. The arguments of each table are one array
--- a column.
+-- later statement sees what was committed until then. The arguments of each table are one array for
+-- each column.
 create function {schema}.settle(
     destination text, epoch bigint, route_version bigint, incarnation text, cursor bigint, high_water bigint,
     snapshot text, gaps text, gaps_age float8,

@@ -1,6 +1,6 @@
 -- The functions that declare, pause, rename, remove and adopt destinations.
 
--- One change of destinations at a time, to the end of its transaction. Relays go on meanwhile.
+-- Serializes changes of destinations, until the end of the transaction. Relays continue meanwhile.
 create function {schema}.declare_turn() returns void
 language plpgsql volatile
 set search_path = pg_catalog, pg_temp
@@ -32,8 +32,8 @@ begin
 end
 $$;
 
--- The destinations of these names as they were declared last. Whoever removes or renames one of
--- them is waited for, and nobody else.
+-- Returns the current declarations of these destinations. It waits only for a transaction that
+-- removes or renames one of them.
 create function {schema}.declared_now(names text[]) returns setof jsonb
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -43,8 +43,8 @@ begin
 end
 $$;
 
--- Keeps relays from taking the lease of a destination, and operators from asking something for it.
--- Answers the living relay that leads it.
+-- Blocks claims of a destination's lease, and operators' requests for it. Returns the live relay
+-- that leads it.
 create function {schema}.hold_destination(wanted text) returns text
 language plpgsql volatile
 set search_path = pg_catalog, pg_temp
@@ -57,7 +57,8 @@ begin
 end
 $$;
 
--- A new destination. What another one has sent that had its name before must not pass for its own.
+-- Adds a destination. What an earlier destination of that name has sent must not count as sent by
+-- this one.
 create function {schema}.add_destination(name text, config jsonb, paused boolean) returns void
 language sql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -81,8 +82,8 @@ as $$
      where d.name = change_destination.name
 $$;
 
--- Has the sessions of a destination, or of all, read anew what was decided. Whoever calls it for
--- one waits until others who did so have committed.
+-- Makes the sessions of one destination, or of all, reload the operators' decisions. A call for one
+-- destination waits until earlier callers have committed.
 create function {schema}.reload_destination(name text) returns void
 language sql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -172,7 +173,7 @@ begin
 end
 $$;
 
--- A destination covers a pattern from a seq on.
+-- Routes a pattern to a destination, from a seq on.
 create function {schema}.open_route(destination text, pattern text, from_seq bigint) returns void
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -195,8 +196,7 @@ begin
 end
 $$;
 
--- A destination no longer covers a pattern, from the next message on: nothing that was enqueued
--- before is left out.
+-- Ends a route after the last enqueued message, so that every earlier message is still delivered.
 create function {schema}.close_route(destination text, pattern text) returns void
 language sql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -238,11 +238,11 @@ begin
 end
 $$;
 
--- The newest progress of a destination again, as part of another history, and nobody leads it: its
--- owner led the other store. Transactions of another cluster mean nothing here: unless this is the
--- same one, the snapshot goes, and what it showed to be settled leaves the gaps. Seqs that are
--- missing stay there, for it is the caller who says which cluster this is, and somebody may be
--- about to commit them. Where nobody is, the next relay closes their gaps.
+-- Copies a destination's newest progress into a new history, and clears its lease, whose owner led
+-- the other store. The xids of another cluster are meaningless here. So unless the cluster is the
+-- same, the snapshot is dropped, and the seqs that it showed as settled leave the gaps. Missing
+-- seqs stay in the gaps: only the caller states which cluster this is, and a writer may be about to
+-- commit them. Otherwise the next relay closes those gaps.
 create function {schema}.adopt_progress(destination text, incarnation text, same_cluster boolean) returns void
 language sql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -265,7 +265,8 @@ as $$
     update {schema}.lease l set owner = null where l.destination = adopt_progress.destination;
 $$;
 
--- This is the store from now on, and these are its messages' names at brokers.
+-- Makes this store the authoritative one, and sets the history that identifies its messages to
+-- brokers.
 create function {schema}.adopt_identity(history uuid, system bigint, database bigint, relation bigint, timeline integer,
                                         started_at timestamptz, places text[]) returns void
 language sql volatile security definer

@@ -1,7 +1,7 @@
 -- The functions that resend, discard and edit messages.
 
--- Asks the leader of a destination to resend, discard or unblock messages; at most so many a
--- second, if that is said.
+-- Asks a destination's leader to resend, discard or unblock messages, optionally at a limited rate
+-- per second.
 create function {schema}.leave_request(destination text, action text, seqs bigint[], rate integer) returns void
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -42,9 +42,9 @@ begin
 end
 $$;
 
--- Takes messages out of the resends that the leader has not come to yet; answers how many they
--- were. What is left of a request gets another id: the leader may have read it as it was, and is
--- told so when it settles.
+-- Removes messages from the resend requests that the leader has not applied, and returns their
+-- number. The rest of a request gets a new id. A leader that has read the old request detects that
+-- when it settles.
 create function {schema}.withdraw(wanted text, gone bigint[]) returns bigint
 language sql volatile
 set search_path = pg_catalog, pg_temp
@@ -78,7 +78,8 @@ begin
 end
 $$;
 
--- Takes back what the leader has not come to yet; answers how many messages it named.
+-- Cancels the resend requests that the leader has not applied, and returns their number of
+-- messages.
 create function {schema}.cancel_resends(wanted text) returns bigint
 language sql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -91,8 +92,8 @@ as $$
     select coalesce(sum(messages), 0)::bigint from gone
 $$;
 
--- Messages of a topic that no route covers, in these stretches of the log. `offset 0` has each
--- stretch looked for by the index, and not the whole log for all of them.
+-- The messages of a topic that no route covers, in these ranges of seqs. `offset 0` forces one
+-- index scan for each range, instead of a scan of the whole message table.
 create function {schema}.uncovered(wanted text, stretches int8multirange) returns table (seq bigint)
 language sql volatile
 set search_path = pg_catalog, pg_temp
@@ -106,12 +107,13 @@ as $$
                           and m.topic like r.like_pattern)
 $$;
 
--- Has destinations deliver the messages of a topic that no route covered: they cover them from now
--- on, so that those behind a cursor come by themselves, and the others are asked for. Answers how
--- many messages there were.
+-- Makes destinations deliver the messages of a topic that no route covered, and returns their
+-- number. The new routes cover the messages that a cursor has yet to reach, and the others get
+-- resend requests.
 --
--- No index knows topics, so the log is searched while relays go on. What they pass meanwhile is
--- above the foremost cursor, or was in its gaps: only there it is looked once more while they wait.
+-- There is no index on topics, so the message table is scanned while relays continue. Whatever they
+-- pass meanwhile is above the highest cursor or was in its gaps. Only those ranges are scanned
+-- again while the relays wait.
 create function {schema}.resend_unrouted(wanted text, targets text[]) returns bigint
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -180,8 +182,8 @@ begin
 end
 $$;
 
--- What a destination is sent in place of a message's own payload and headers, where an operator has
--- mended them. The message stays as it was committed, and other destinations get that.
+-- An operator's replacement for a message's payload and headers, for one destination. The message
+-- stays as it was committed, and other destinations get the original.
 create table {schema}.edited (
     destination text        collate "C" not null
                 references {schema}.destination (name) on update cascade on delete cascade,

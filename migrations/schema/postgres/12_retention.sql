@@ -1,8 +1,7 @@
 -- Which messages must be kept, and the functions that delete the others (docs/operations/retention.md).
 
--- How long messages stay once every destination is past them. A relay asks for a retention of its
--- own; the store keeps them for at least what an operator has said here, so that nobody else can
--- have them removed sooner.
+-- The operator's minimum for how long messages stay after every destination has passed them. A
+-- relay requests its own retention, but no other role can have messages deleted sooner than this.
 create table {schema}.keeping (
     one       boolean  not null default true constraint keeping_pkey primary key check (one),
     retention interval not null default interval '7 days' check (extract(epoch from retention) >= 0),
@@ -17,10 +16,10 @@ create table {schema}.keeping (
 );
 insert into {schema}.keeping default values;
 
--- The retention that counts when `asked` is asked for, in seconds. Every function that removes by
--- age calls it first. An interval has months and days as well: they count as
--- 30 days and 24 hours when two are compared, and are the calendar's when one is subtracted, so
--- that one that seemed to be long removed what is new.
+-- The effective retention for a request of `asked`, as an interval of seconds. Every function that
+-- deletes by age calls it first. An interval's months and days count as 30 days and 24 hours in a
+-- comparison, but follow the calendar in a subtraction. So an interval that compares as long could
+-- otherwise delete new messages.
 create function {schema}.maintain_retention(asked interval) returns interval
 language plpgsql volatile
 set search_path = pg_catalog, pg_temp
@@ -37,8 +36,8 @@ begin
 end
 $$;
 
--- How much longer than the retention a message may stay: what it takes until its partition takes no
--- more.
+-- How much longer than the retention a message may stay: the time until its partition stops taking
+-- inserts.
 create function {schema}.retention_margin(retention interval) returns interval
 language sql immutable
 set search_path = pg_catalog, pg_temp
@@ -59,9 +58,9 @@ as $$
       left join {schema}.progress p on p.destination = d.name
 $$;
 
--- Seqs whose message must outlive its partition: somebody has a delivery row for it and may still
--- need it, or asked for it. Without settings it is inlined, so the caller's statement locks these
--- tables before it takes its snapshot.
+-- Seqs whose message must outlive its partition: a destination has a delivery record for it and may
+-- still need it, or a request names it. Without settings it is inlined, so the caller's statement
+-- locks these tables before it takes its snapshot.
 create function {schema}.wanted_seqs() returns table (seq bigint)
 language sql stable
 as $$
@@ -111,8 +110,8 @@ begin
 end
 $$;
 
--- Empties the oldest partition that is older than the retention and that nobody reads any more,
--- copying aside what must outlive it; answers NULLs when there is none.
+-- Empties the oldest partition that is older than the retention and that no destination still
+-- reads. It copies the messages that must outlive it to kept. Returns NULLs when there is none.
 --
 -- The lock on that one partition comes first: a transaction that inserted there and is still open
 -- holds it too, so a message is never removed before it could be seen. One that has a seq of it and
@@ -235,7 +234,7 @@ begin
 end
 $$;
 
--- Deletes what nobody needs any more: relays that have been silent for an hour and lead nothing,
+-- Deletes what is no longer needed: relays that have been silent for an hour and lead nothing,
 -- history that is older than the retention, kept messages, and the records of discarded and expired
 -- messages that are gone. Each statement finds its rows by an index.
 create function {schema}.maintain_sweep(retention interval) returns bigint

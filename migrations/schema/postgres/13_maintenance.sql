@@ -20,15 +20,15 @@ exception when lock_not_available then
 end
 $$;
 
--- Attaches one partition ahead of the sequence; answers its name, or NULL when enough are there.
+-- Attaches one partition ahead of the sequence, and returns its name, or NULL if there are enough.
 -- Each round starts with it, so it also notes and guards the partitions (12_unsent.sql).
 --
--- ATTACH lets inserts go on; it locks only the default partition, which is empty as a rule. When
--- rows fell into that one, because nobody attached in time, it is read as a whole for each
--- partition that is attached, and inserts into it wait for that. So the next partition is as wide
--- as all that are to stand ahead: inserts wait once, and go there when the next one comes. It
--- starts some way ahead, so that running inserts do not reach it while it is attached; the stretch
--- between stays in the default partition until its retention is over.
+-- ATTACH lets inserts continue, because it locks only the default partition, which is normally
+-- empty. If that has rows because maintenance was late, each ATTACH scans it while inserts into it
+-- wait. The next partition is then as wide as all the spare ones together, so inserts wait once,
+-- and use the new partition by the next ATTACH. It starts some way ahead, so that running inserts
+-- do not reach it during the ATTACH. The seqs before it stay in the default partition until their
+-- retention ends.
 create function {schema}.maintain_attach() returns text
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -74,14 +74,13 @@ begin
 end
 $$;
 
--- Moves the sequence on to the next partition, when the oldest message of the one that takes
--- inserts is older than the margin, or that partition has reached `bytes` and 1 MiB; answers how
--- many seqs were left out.
+-- Advances the sequence to the next partition if the current one's oldest message is older than the
+-- margin, or its size has reached both `bytes` and 1 MiB. Returns the number of skipped seqs.
 --
--- They are taken one by one, for nextval never goes back, whoever takes seqs at the same time.
--- setval would need a lock against every writer, or give seqs out twice. At most 1,000,000 in a
--- round, which cost about a second and no lock; a wider partition takes some rounds. To readers
--- they look like a transaction that was rolled back.
+-- It takes them one by one, because nextval is safe beside concurrent writers. setval would need a
+-- lock against every writer, or could issue a seq twice. A round takes at most 1,000,000, which
+-- costs about a second and no lock, so a wider partition takes several rounds. To readers they look
+-- like a transaction that was rolled back.
 create function {schema}.maintain_advance(retention interval, bytes bigint) returns bigint
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -131,9 +130,9 @@ as $$
     select {schema}.maintain_advance(retention, null)
 $$;
 
--- Drops the oldest empty partition that the sequence has passed, when more than four stand; answers
--- its name, or NULL. Dropping locks the whole log, for at most 50 ms: so one in a round, and the
--- last few are left alone, which cost nothing.
+-- Drops the oldest empty partition that the sequence has passed, if there are more than four.
+-- Returns its name, or NULL. A drop locks the whole message table for at most 50 ms. So a round
+-- drops only one, and keeps the last few, which cost nothing.
 create function {schema}.maintain_drop() returns text
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -178,9 +177,9 @@ begin
 end
 $$;
 
--- Lets the other progress table take the inserts, once the active one has grown: copies out of the
--- idle table what is newest for its destination, under its own id, so that a settle that is being
--- written now stays newer, and truncates it. Answers whether it did.
+-- Switches inserts to the idle progress table once the active one has grown, and returns whether it
+-- did. First it copies out the idle table's rows that are their destination's newest, and truncates
+-- it. They keep their ids, so that a concurrent settle stays newer.
 create function {schema}.maintain_rotate() returns boolean
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -214,7 +213,7 @@ begin
 end
 $$;
 
--- Keeps what a table of progress says before it is emptied.
+-- Copies a progress table's history to progress_history before the table is truncated.
 create function {schema}.keep_history(idle smallint) returns void
 language plpgsql volatile
 set search_path = pg_catalog, pg_temp
@@ -231,8 +230,8 @@ begin
 end
 $$;
 
--- Lets go of rows of strict keys, some at a time, once there are very many; answers how many went.
--- Locked ones are left out, and whoever waits for one that went makes it anew.
+-- Deletes a batch of rows of strict_key once it is very large, and returns their number. It skips
+-- locked rows. A writer that was waiting for a deleted row inserts it again.
 create function {schema}.maintain_keys() returns bigint
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp

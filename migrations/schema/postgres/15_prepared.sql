@@ -1,8 +1,8 @@
 -- Prepared messages (docs/guides/prepared.md).
 
--- Messages of services whose data is in another database: prepared here, which sends them to
--- nobody, and enqueued once the service has committed its own transaction (docs/guides/prepared.md). A
--- relay serves them over HTTP, and asks a service that says nothing what became of it.
+-- Messages of services whose data is in another database. A message is first prepared here, which
+-- does not send it, and is enqueued after the service has committed its own transaction. A relay
+-- serves this over HTTP, and asks for the outcome if a service does not report it.
 create table {schema}.prepared (
     id            uuid        not null constraint prepared_pkey primary key,
     client        text        collate "C" not null,
@@ -10,13 +10,13 @@ create table {schema}.prepared (
                   constraint prepared_state check (state in ('prepared', 'committed', 'rolled_back')),
     prepared_at   timestamptz not null default clock_timestamp(),
     decided_at    timestamptz,
-    -- How often the service was asked, when it is asked next, and what it said last.
+    -- The number of checks with the service, the time of the next, and the last response.
     checks        integer     not null default 0,
     next_check    timestamptz not null,
     last_answer   text,
-    -- It was asked so often that a person should know.
+    -- It has stayed undecided for enough checks to alert an operator.
     overdue       boolean     not null default false,
-    -- The message, as in the log.
+    -- The message, as in the message table.
     topic         text        collate "C" not null,
     key           text        collate "C",
     payload       bytea       not null,
@@ -28,7 +28,7 @@ create table {schema}.prepared (
 create index prepared_undecided on {schema}.prepared (client, next_check) where state = 'prepared';
 create index prepared_decided on {schema}.prepared (decided_at) where state <> 'prepared';
 
--- Once a prepared message is decided, only what tells it from another one is kept.
+-- Once a prepared message is decided, only this digest of its payload and headers is kept.
 create function {schema}.prepared_digest(payload bytea, headers jsonb) returns bytea
 language sql immutable
 set search_path = pg_catalog, pg_temp
@@ -36,9 +36,9 @@ as $$
     select sha256(sha256(payload) || convert_to(coalesce(headers::text, ''), 'UTF8'))
 $$;
 
--- Answers `new`; or, when the id is there already, the state of that message if it is the same one,
--- else `taken`; or `full` when the client has as many undecided ones as it may. Those are counted
--- before the insert, so that requests which come at once may go beyond by their number.
+-- Returns `new`, or `full` if the client has reached its limit of undecided messages. If the id
+-- exists, returns that message's state if it is the same message, and otherwise `taken`. The count
+-- precedes the insert, so concurrent requests can exceed the limit by their number.
 create function {schema}.prepare_message(
     client text, undecided_max bigint, check_after interval, id uuid, topic text, key text, payload bytea,
     content_type text, headers jsonb, deliver_after timestamptz, expires_at timestamptz
@@ -85,8 +85,8 @@ begin
 end
 $$;
 
--- Enqueues a prepared message under its own id, or gives it up, unless that was decided before;
--- answers what it is now. NULL: the client has no such message.
+-- Enqueues a prepared message under its own id, or rolls it back, unless it is already decided.
+-- Returns its state, or NULL if the client has no such message.
 create function {schema}.decide_prepared(client text, id uuid, verdict text) returns text
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp

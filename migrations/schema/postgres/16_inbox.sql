@@ -28,15 +28,15 @@ create table if not exists {schema}.inbox_dead (
         unique nulls not distinct (consumer, message_id, topic, "partition", "offset")
 );
 
--- How far the processes of each consumer are: they say so every few seconds, for `outbox status`
--- and for relays that watch them. It lies beside the inbox, in the consumer's own database; so it
--- can be created alone, before or after.
+-- The progress that each process of a consumer reports every few seconds, for `outbox status` and
+-- the relays' alerts. The table is in the consumer's own database, so it can be created alone,
+-- before or after the outbox.
 create table if not exists {schema}.inbox_consumer (
     consumer           text        collate "C" not null,
     instance           text        collate "C" not null,
-    -- When the oldest message was enqueued that is there and not applied; null: nothing waits.
+    -- The enqueue time of the oldest unapplied message, or null if there is none.
     waits_since        timestamptz constraint inbox_consumer_waits_since_finite check (isfinite(waits_since)),
-    -- Messages that wait; null: nobody can tell.
+    -- The number of unapplied messages, or null if it is unknown.
     waiting            bigint      constraint inbox_consumer_waiting_whole check (waiting >= 0),
     applied_per_second float8,
     arrived_per_second float8,
@@ -46,16 +46,16 @@ create table if not exists {schema}.inbox_consumer (
     constraint inbox_consumer_pkey primary key (consumer, instance)
 );
 
--- Up to when ids of a consumer were forgotten: what is not newer and not there may have been
--- applied.
+-- The time up to which a consumer's ids were pruned. A message that is no newer may have been
+-- applied although the inbox lacks its id.
 create table if not exists {schema}.inbox_pruned (
     consumer text        collate "C" not null constraint inbox_pruned_pkey primary key,
     up_to    timestamptz not null
 );
 
--- With an id goes the letter of its message: nobody could tell any more that this was applied
--- since, and it would be put back. Whoever forgets ids needs no right but that, and may do it by a
--- DELETE of his own.
+-- Pruning an id also deletes its message's dead letter. Otherwise nothing would show that the
+-- message was applied later, and it could be redriven. Because this is a trigger, a plain DELETE
+-- prunes correctly and needs no other privilege.
 create or replace function {schema}.inbox_forgotten() returns trigger
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -72,16 +72,16 @@ $$;
 create or replace trigger inbox_forgotten after delete on {schema}.inbox
     referencing old table as forgotten for each statement execute function {schema}.inbox_forgotten();
 
--- Consumers that are one role's. Whoever may accept for a consumer can make it skip a message, and
--- every writer may accept: so the owner of the schema names the role whose members may do so for
--- this one.
+-- Consumers that are restricted to one role. Accepting an id makes a consumer skip that message,
+-- and by default every writer may accept. So the schema's owner can name the role whose members may
+-- act for a consumer.
 create table {schema}.consumer (
     name text collate "C" not null constraint consumer_pkey primary key,
     role text collate "C" not null
 );
 
--- Refuses what is no consumer's name, and whoever must not speak for it. session_user, because a
--- function of another owner sees no other name of its caller.
+-- Rejects an invalid consumer name, and a login that may not act for the consumer. It checks
+-- session_user, because a SECURITY DEFINER function sees no other name of its caller.
 create function {schema}.check_consumer(consumer text) returns void
 language plpgsql volatile
 set search_path = pg_catalog, pg_temp

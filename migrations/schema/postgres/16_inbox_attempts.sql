@@ -1,4 +1,4 @@
--- The consumer contract's tables (docs/internals/consumers.md). They can also be created in a
+-- The consumer contract's tables (consumer/README.md). They can also be created in a
 -- database without an outbox.
 
 -- The queue: messages that a destination appended, or that were acknowledged at the broker, and are

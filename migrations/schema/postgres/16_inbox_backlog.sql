@@ -1,7 +1,8 @@
--- The tables that make inbox_deferred a queue (docs/internals/consumers.md). inbox_deferred gets no
+-- The tables that make inbox_deferred a queue (consumer/README.md). inbox_deferred gets no
 -- new column, because ALTER TABLE would wait for every running handler.
 
--- One row for each lane that has messages. Whoever adds a message to a lane locks its row.
+-- One row for each lane that has messages. A transaction that adds a message to a lane locks its
+-- row.
 create table if not exists {schema}.inbox_lane (
     consumer      text   collate "C" not null,
     lane          uuid   not null,

@@ -126,7 +126,7 @@ begin
 end
 $$;
 
--- Has the server end this transaction if its client freezes, because it holds the locks of lanes.
+-- Makes the server end this transaction if its client freezes, because it holds the locks of lanes.
 create or replace function {schema}.inbox_limit_idle() returns void
 language plpgsql volatile
 as $$

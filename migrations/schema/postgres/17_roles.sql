@@ -1,17 +1,18 @@
 -- How roles are created, privileges are granted, and objects get their owner.
 
--- Every right of every role, in one place, and again whenever `outbox migrate` runs.
+-- Every privilege of every role. Each run of `outbox migrate` grants them again.
 --
--- A role may be missing when a migration runs, or may not be acted for: on a managed server nobody
--- is a superuser. So each right is written down as the statement that gives it, and given when it
--- can be. What a later migration hands to grant_if() is written down as well.
+-- During a migration, a role may be missing or the login may not be allowed to act for it, because
+-- a managed server has no superuser. So each privilege is stored as its GRANT statement, which runs
+-- when it can. grant_if() also stores those of later migrations.
 create table {schema}.rights (
     id        integer not null generated always as identity constraint rights_pkey primary key,
     role      text    collate "C" not null,
     statement text    collate "C" not null constraint rights_statement unique
 );
 
--- Roles belong to the cluster. `outbox migrate` and `outbox doctor` say which could not be made.
+-- Roles belong to the cluster. `outbox migrate` and `outbox doctor` report those that could not be
+-- created.
 create function {schema}.ensure_role(name text) returns void
 language plpgsql
 set search_path = pg_catalog, pg_temp
@@ -28,8 +29,8 @@ exception
 end
 $$;
 
--- Invisible means lost: the relay would rather fail than be shown only some of the rows. A login
--- role does not inherit these settings, so each session sets them again.
+-- A message that row security hides would be lost, so the relay's queries must fail instead. A
+-- login role does not inherit these settings, so each session sets them again.
 create function {schema}.set_up_relay() returns void
 language plpgsql
 set search_path = pg_catalog, pg_temp
@@ -111,13 +112,13 @@ begin
 end
 $$;
 
--- Has everything in the schema belong to one role: whoever made the schema, or outbox_owner, as
--- which nobody logs in, where that was a superuser. So no function of the outbox runs with rights
--- that the owner of its tables does not have: his triggers would have them too, and with those of
--- one role for all outboxes of the cluster, every outbox.
+-- Gives all objects of the schema one owner: the role that created the schema or, if that was a
+-- superuser, outbox_owner, which cannot log in. No function then has more privileges than the
+-- tables' owner, whose triggers would run with them. With one role for all outboxes of a cluster,
+-- such a trigger could reach every outbox.
 --
--- Only what belongs to somebody else is changed, for a new owner takes a lock that every writer is
--- in the way of. The sequence of a column goes with its table.
+-- Only objects with another owner are altered, because that takes a lock that conflicts with every
+-- writer. A column's sequence follows its table.
 create function {schema}.own_all() returns void
 language plpgsql
 set search_path = pg_catalog, pg_temp
@@ -160,8 +161,8 @@ exception
 end
 $$;
 
--- Gives every right that is written down. `outbox migrate` calls it each time, so that roles which
--- were missing have theirs once they are there.
+-- Grants every stored privilege. Each `outbox migrate` calls it, so a role that was missing gets
+-- its privileges once it exists.
 create function {schema}.give_rights() returns void
 language plpgsql
 set search_path = pg_catalog, pg_temp

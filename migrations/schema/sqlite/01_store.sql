@@ -15,14 +15,14 @@ create table outbox_additive_migrations (
     run_at      integer not null
 ) strict;
 
--- Which file this is. store_id is random and goes with the file's contents; file is the identity
--- of the file they were last at home in. A copy has the same store_id in another file, and must not
+-- The store's identity. store_id is random, and is copied with the contents. file identifies the
+-- file in which the store last ran. A copy has the same store_id in another file, and must not
 -- publish until `outbox adopt` gives it a store_id of its own.
 create table outbox_store (
     one              integer primary key check (one = 1),
     store_id         text    not null,
     file             text    not null,
-    -- Up to here messages without a route were counted, whichever destination did it.
+    -- The seq up to which any destination has counted the messages without a route.
     unrouted_through integer not null default 0,
     -- The name that relays set in the header outbox-store of this store's messages. It tells an
     -- erasure which dead letters are this store's.

@@ -1,9 +1,9 @@
 -- The message table.
 
--- The log. Nothing changes a message once it is inserted; retention deletes it. AUTOINCREMENT, or
--- seq would start again when retention has emptied the table, below every cursor. The payload is
--- the last column: what only looks at the others need not read its overflow pages. NULL stands for
--- the usual value (content type application/json, no headers).
+-- Nothing changes a message once it is inserted; retention deletes it. AUTOINCREMENT, or seq would
+-- start again when retention has emptied the table, below every cursor. The payload is the last
+-- column: a query of the others need not read its overflow pages. NULL stands for the usual value
+-- (content type application/json, no headers).
 create table outbox_message (
     seq           integer primary key autoincrement,
     id            blob    not null,
@@ -17,7 +17,7 @@ create table outbox_message (
     payload       blob    not null
 ) strict;
 
--- How far a file was imported: moves in the transaction that enqueues its lines.
+-- The progress of each imported file. It advances in the transaction that enqueues the lines.
 create table outbox_import (
     source   text    not null primary key,
     position integer not null

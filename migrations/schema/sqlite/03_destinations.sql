@@ -1,7 +1,7 @@
 -- Destinations, their routes, and the relays that lead them.
 
--- Places messages go. config is the destination as declared (JSON). id is the order of creation:
--- the first one that is not paused counts what no route covers.
+-- One row for each destination. config is the destination as declared (JSON). id is the order of
+-- creation: the first one that is not paused counts what no route covers.
 create table outbox_destination (
     id              integer primary key autoincrement,
     name            text    not null unique,
@@ -19,8 +19,8 @@ create table outbox_destination (
     publisher       text    not null default ''
 ) strict;
 
--- Which topics a destination covers, and for which stretch of the log (both ends included; an open
--- end is NULL). A change of patterns closes the old routes at the last seq and opens new ones.
+-- Which topics a destination covers, and for which range of seqs (both ends included; an open end
+-- is NULL). A change of patterns closes the old routes at the last seq and opens new ones.
 create table outbox_route (
     id          integer primary key,
     destination text    not null references outbox_destination (name) on delete cascade,
@@ -30,8 +30,9 @@ create table outbox_route (
 ) strict;
 create index outbox_route_destination on outbox_route (destination);
 
--- The last epoch of each name that a destination had. Brokers know it, so whoever gets the name
--- goes on behind it, or its relays would be fenced as many times as it had leaders before.
+-- The last epoch of each former destination name, which brokers remember too. A destination that
+-- reuses the name continues after it. Otherwise its relays would be fenced once for each earlier
+-- leader.
 create table outbox_removed (
     name  text    not null primary key,
     epoch integer not null
@@ -45,8 +46,8 @@ create table outbox_unrouted (
     last  integer not null
 ) strict, without rowid;
 
--- Heart beats. A relay is dead when its beat has not changed for the TTL on the observer's clock;
--- beat_at is for people, and for throwing out rows of relays that were gone for days.
+-- Heartbeats. A relay is dead when its column beat has not changed for the TTL on the observer's
+-- clock. beat_at is for display, and for pruning relays that have been gone for days.
 create table outbox_relay (
     instance text    not null primary key,
     beat     integer not null,
@@ -55,7 +56,7 @@ create table outbox_relay (
     report   text    not null default '{}'
 ) strict, without rowid;
 
--- Who leads a destination. epoch grows with every claim and never otherwise; every settle is
+-- The leader of each destination. epoch grows with every claim and never otherwise; every settle is
 -- guarded by owner and epoch.
 create table outbox_lease (
     destination text    not null primary key

@@ -21,7 +21,7 @@ create table outbox_progress_history (
     primary key (destination, settled_at)
 ) strict, without rowid;
 
--- Messages that were sent out of their turn: retried, parked, or asked for again.
+-- Messages that were sent out of order: retried, parked or resent.
 create table outbox_sent_late (
     destination text    not null references outbox_destination (name) on delete cascade,
     seq         integer not null,
@@ -64,8 +64,8 @@ create table outbox_parked_key (
     primary key (destination, topic, key)
 ) strict, without rowid;
 
--- What operators asked for and no leader has applied: only the leader does, in a settle, which
--- deletes the row. seqs is a JSON array of at most 1,000.
+-- Operators' pending requests. Only the leader applies one, in a settle, which deletes the row.
+-- seqs is a JSON array of at most 1,000.
 create table outbox_request (
     id          integer primary key autoincrement,
     destination text    not null references outbox_destination (name) on delete cascade,
@@ -79,8 +79,8 @@ create table outbox_request (
 ) strict;
 create index outbox_request_destination on outbox_request (destination, id);
 
--- What a destination is sent in place of a message's own payload and headers, where an operator has
--- mended them. The message stays as it was committed, and other destinations get that.
+-- An operator's replacement for a message's payload and headers, for one destination. The message
+-- stays as it was committed, and other destinations get the original.
 create table outbox_edited (
     destination text    not null references outbox_destination (name) on delete cascade,
     seq         integer not null,
@@ -90,8 +90,8 @@ create table outbox_edited (
     primary key (destination, seq)
 ) strict, without rowid;
 
--- What was decided, when, and about how many messages. A file has no logins: whoever can write it
--- could do so.
+-- One row for each decision, with its time and its number of messages. SQLite has no logins, so any
+-- user who can write the file may have made it.
 create table outbox_audit (
     id       integer not null primary key autoincrement,
     at       integer not null,

@@ -11,7 +11,7 @@ create index outbox_inbox_accepted on outbox_inbox (consumer, accepted_at);
 
 -- The records that a consumer could not apply.
 create table outbox_inbox_dead (
-    -- Never used again: who forgets a letter by its number must not hit another that has taken it meanwhile.
+    -- Never reused, so that deleting a dead letter by its id cannot hit a newer one.
     id           integer primary key autoincrement,
     consumer     text    not null,
     message_id   blob,
@@ -29,15 +29,15 @@ create table outbox_inbox_dead (
 create unique index outbox_inbox_dead_record
     on outbox_inbox_dead (consumer, ifnull(message_id, x''), topic, "partition", "offset");
 
--- How far the processes of each consumer are: they say so every few seconds, for `outbox status`
--- and for relays that watch them. It lies beside the inbox, in the consumer's own file; so it can
--- be created alone. Times are milliseconds since 1970.
+-- The progress that each process of a consumer reports every few seconds, for `outbox status` and
+-- the relays' alerts. The table is in the consumer's own file, so it can be created alone. Times
+-- are milliseconds since 1970.
 create table outbox_inbox_consumer (
     consumer           text    not null,
     instance           text    not null,
-    -- When the oldest message was enqueued that is there and not applied; null: nothing waits.
+    -- The enqueue time of the oldest unapplied message, or null if there is none.
     waits_since        integer,
-    -- Messages that wait; null: nobody can tell.
+    -- The number of unapplied messages, or null if it is unknown.
     waiting            integer,
     applied_per_second real,
     arrived_per_second real,
@@ -45,8 +45,8 @@ create table outbox_inbox_consumer (
     primary key (consumer, instance)
 ) strict, without rowid;
 
--- Up to when ids of a consumer were forgotten, in milliseconds since 1970: what is not newer and
--- not there may have been applied.
+-- The time up to which a consumer's ids were pruned, in milliseconds since 1970. A message that is
+-- no newer may have been applied although the inbox lacks its id.
 create table outbox_inbox_pruned (
     consumer text    not null primary key,
     up_to    integer not null

@@ -26,20 +26,21 @@ begin
     perform pg_catalog.set_config('standard_conforming_strings', 'on', true);
 end
 $$;
--- Before any migration, in its transaction: the schema and the list of migrations are there, nobody else migrates, and
--- nothing in the schema belongs to a stranger.
+-- Runs before each migration, in its transaction. It creates the schema and its history table, locks
+-- out other migrations, and checks that no untrusted role owns anything in the schema.
 --
--- The lock is on the list itself: only who may change it can hold one, where an advisory lock is free to all.
+-- It locks the history table, because that needs a privilege. Any role could hold an advisory lock.
 --
--- Whoever owns the schema, something in it, or the function behind a trigger there, could have it run something with
--- the rights of the role that migrates now. So the owner must be that role; one that has at least its rights; or one that
--- it was told to trust. A trigger has no owner: whoever was allowed to make one can, so only the outbox's own will do.
+-- The owner of the schema, of an object in it or of a trigger's function could run code with the
+-- privileges of the migrating role. So that owner must be the migrating role, have at least its
+-- privileges, or be named as trusted. A trigger has no owner, and any role with the privilege could
+-- have created it, so only the outbox's own are accepted.
 --
--- Everything is looked at by the schema's oid, for one that belongs to a stranger may change its name at any time.
+-- The checks use the schema's oid, because an untrusted owner could rename the schema at any time.
 do $$
 declare
-    home oid;
-    stranger record;
+    schema_oid oid;
+    untrusted record;
 begin
     if not exists (select from pg_namespace where nspname = 'outbox') then
         create schema "outbox";
@@ -56,8 +57,8 @@ begin
         );
     end if;
     lock table "outbox"._migrations in share row exclusive mode;
-    select n.oid into home from pg_namespace n where n.nspname = 'outbox';
-    select pg_describe_object(o.class, o.oid, 0) as what, r.rolname as owner into stranger
+    select n.oid into schema_oid from pg_namespace n where n.nspname = 'outbox';
+    select pg_describe_object(o.class, o.oid, 0) as what, r.rolname as owner into untrusted
       from pg_namespace n
      cross join lateral (
            select 0 as place, 'pg_namespace'::regclass as class, n.oid, n.nspowner as owner
@@ -74,7 +75,7 @@ begin
              join pg_class c on c.oid = t.tgrelid where c.relnamespace = n.oid) o
       join pg_roles r on r.oid = o.owner
       join pg_roles me on me.rolname = current_user
-     where n.oid = home
+     where n.oid = schema_oid
        and r.oid <> me.oid and not r.rolsuper and r.rolname <> ''
        and (o.place = 0 or r.rolname <> 'outbox_owner')
        -- Release 3d6b46d gave the message table to this role. It is trusted unless an untrusted login is a member.
@@ -87,8 +88,8 @@ begin
        and not (r.rolname = 'pg_database_owner'
                 and exists (select from pg_database d join pg_roles dba on dba.oid = d.datdba
                              where d.datname = current_database() and (dba.rolsuper or dba.oid = me.oid))
-                and exists (select from pg_proc p where p.pronamespace = home and p.proname = 'lock_outgoing')
-                and not exists (select from pg_proc p where p.pronamespace = home
+                and exists (select from pg_proc p where p.pronamespace = schema_oid and p.proname = 'lock_outgoing')
+                and not exists (select from pg_proc p where p.pronamespace = schema_oid
                                    and has_function_privilege('public', p.oid, 'execute')))
        and (me.rolsuper or not pg_has_role(r.oid, me.oid, 'usage'))
      order by o.place, o.oid
@@ -96,29 +97,29 @@ begin
     if found then
         raise exception using errcode = '42501',
             message = format('%s belongs to %s: what that role has put there would run with the rights of %s',
-                             stranger.what, stranger.owner, current_user),
-            hint = format('migrate as %s; or, if you trust it, say --trust-owner %1$s', stranger.owner);
+                             untrusted.what, untrusted.owner, current_user),
+            hint = format('migrate as %s; or, if you trust it, say --trust-owner %1$s', untrusted.owner);
     end if;
-    select pg_describe_object('pg_trigger'::regclass, t.oid, 0) as what into stranger
+    select pg_describe_object('pg_trigger'::regclass, t.oid, 0) as what into untrusted
       from pg_trigger t
       join pg_class c on c.oid = t.tgrelid
       join pg_roles me on me.rolname = current_user
-     where c.relnamespace = home and not t.tgisinternal and (me.rolsuper or c.relname = '_migrations')
+     where c.relnamespace = schema_oid and not t.tgisinternal and (me.rolsuper or c.relname = '_migrations')
        and (c.relname, t.tgname) not in (('lease', 'lease_changed'), ('lease', 'lease_goes_on'), ('lease', 'lease_login'),
                                           ('route', 'route_changed'), ('request', 'audit_request'), ('request', 'audit_cancel'),
                                           ('destination', 'audit_destination'), ('keeping', 'audit_retention'),
                                           ('inbox', 'inbox_forgotten'))
        -- Those of `outbox protect`. A WHEN clause could call any function.
        and not (t.tgqual is null and t.tgfoid in (select p.oid from pg_proc p
-                                                   where p.pronamespace = home and p.proname = 'keep_unsent'))
+                                                   where p.pronamespace = schema_oid and p.proname = 'keep_unsent'))
      limit 1;
     if found then
         raise exception using errcode = '42501',
-            message = format('%s is none of the outbox''s, and would run with the rights of %s', stranger.what,
+            message = format('%s is none of the outbox''s, and would run with the rights of %s', untrusted.what,
                              current_user),
             hint = 'drop it; make it again afterwards, if it is yours';
     end if;
-    if not exists (select from pg_namespace n where n.oid = home and n.nspname = 'outbox') then
+    if not exists (select from pg_namespace n where n.oid = schema_oid and n.nspname = 'outbox') then
         raise exception using errcode = '42501',
             message = format('schema %s was replaced by another one meanwhile', 'outbox'),
             hint = 'look who may create schemas in this database';
@@ -311,9 +312,9 @@ $$;
 
 -- The audit trail of operators' decisions (docs/operations/roles.md).
 
--- Who decided what, when, and about how many messages. Triggers and functions of the schema write
--- it, with the rights of its owner: whoever decides can neither leave it out nor say that it was
--- somebody else (docs/operations/roles.md).
+-- One row for each decision, with its login, its time and its number of messages. The schema's
+-- triggers and functions write it with their owner's privileges, so an operator can neither omit a
+-- row nor forge its login (docs/operations/roles.md).
 create table "outbox".audit (
     id       bigint      not null generated always as identity constraint audit_pkey primary key,
     at       timestamptz not null default clock_timestamp(),
@@ -354,15 +355,14 @@ $$;
 
 -- The message table, its partitions, and the settings of topics.
 
--- The log. The order of the columns matters:
---   xid stands before seq, so that its default is evaluated first. A transaction therefore has its
---   xid before it takes a seq, which is what makes a fence of a gap sound (docs/internals/gaps.md).
---   seq is GENERATED ALWAYS with CACHE 1: a cached or hand-picked seq would commit below a fence.
---   created_at is clock_timestamp(), not now(): it is taken beside the seq, so that it grows with
---   seq up to the concurrency of the writers, and "start at time T" can search the log by seq. now() is
---   the start of the transaction, hours old in a long one.
--- NULL stands for the usual value (content type application/json, no headers) to save WAL.
--- Topic and key compare by bytes (COLLATE "C"): cheaper, and safe from a collation upgrade.
+-- The message table. The order of the columns matters: xid comes before seq, so that its default is
+-- evaluated first. A transaction therefore has its xid before it takes a seq, which is what makes a
+-- gap fence sound (docs/internals/gaps.md). seq is GENERATED ALWAYS with CACHE 1: a cached or
+-- hand-picked seq would commit below a fence. created_at is clock_timestamp(), not now(): it is
+-- taken beside the seq, so that it grows with seq up to the concurrency of the writers, and "start
+-- at time T" can search the table by seq. now() is the start of the transaction, hours old in a
+-- long one. NULL stands for the usual value (content type application/json, no headers) to save
+-- WAL. Topic and key compare by bytes (COLLATE "C"): cheaper, and safe from a collation upgrade.
 create table "outbox".message (
     xid           xid8        not null default pg_current_xact_id(),
     seq           bigint      not null generated always as identity
@@ -382,13 +382,13 @@ create table "outbox".message (
 comment on table "outbox".message is
     'Append-only log of enqueued messages, partitioned by seq. Written by the enqueue functions only.';
 
--- The net: an insert never fails because a partition is missing. Its first row is an alert.
+-- The default partition, so that no insert fails for lack of one. A row in it fires an alert.
 create table "outbox".message_default
     (like "outbox".message including all excluding identity);
 alter table "outbox".message attach partition "outbox".message_default default;
 
--- The first partitions, 1,000,000 seqs each; house-keeping attaches more, well ahead. Made by LIKE
--- and ATTACH, because CREATE ... PARTITION OF would lock the log against writers.
+-- The first partitions, 1,000,000 seqs each; maintenance attaches more, well ahead. Made by LIKE
+-- and ATTACH, because CREATE ... PARTITION OF would lock the message table against writers.
 do $$
 declare
     width constant bigint := 1000000;
@@ -405,7 +405,7 @@ end
 $$;
 
 -- Messages that outlive their partition: something (a schedule, a parked key, a dead letter) still
--- needs them. Same columns; no defaults, for it holds copies.
+-- needs them. Same columns; no defaults, because it holds copies.
 create table "outbox".kept (
     xid           xid8        not null,
     seq           bigint      not null constraint kept_pkey primary key,
@@ -431,21 +431,21 @@ create table "outbox".topic (
 -- statistics the planner assumes ten pages, and an index scan costs more to start than reading one.
 analyze (skip_locked) "outbox".topic;
 
--- Keys of strict topics that were locked: by hash, so that two keys that collide wait for each
--- other, and nothing worse. A row says nothing but that it can be locked; it may go whenever nobody
--- holds it.
+-- One row to lock for each key of a strict topic, by hash. A collision only makes two keys wait for
+-- each other. A row has no other content, and may be deleted whenever it is not locked.
 create table "outbox".strict_key (
     hash bigint not null constraint strict_key_pkey primary key
 );
 
--- How far a file was imported: moves in the transaction that enqueues its lines.
+-- The progress of each imported file. It advances in the transaction that enqueues the lines.
 create table "outbox".import (
     source   text   not null constraint import_pkey primary key,
     position bigint not null
 );
 
--- The partitions of the log, with lo included and hi not; both are NULL for the default partition.
--- detaching: left over from a DETACH CONCURRENTLY that did not finish; its rows are invisible.
+-- The partitions of the message table, with lo included and hi not; both are NULL for the default
+-- partition. detaching: left over from a DETACH CONCURRENTLY that did not finish; its rows are
+-- invisible.
 create function "outbox".partitions()
 returns table (name text, oid oid, lo bigint, hi bigint, is_default boolean, detaching boolean)
 language sql stable
@@ -487,7 +487,7 @@ begin
 end
 $$;
 
--- Rows in the default partition, counted up to 1,000,000: the first one is an alert.
+-- Rows in the default partition, counted up to 1,000,000: the first one fires an alert.
 create function "outbox".default_rows() returns bigint
 language sql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -496,10 +496,9 @@ as $$
     select count(*) from (select from "outbox".message_default limit 1000000) r
 $$;
 
--- The first seq whose message was created at that time or later, or the next one to come. By
--- halves, for created_at grows with seq: it is taken beside it, so the two differ by no more than
--- the writers' concurrency (and by what the server's clock was set back). Callers allow some
--- seconds.
+-- The first seq whose message was created at that time or later, or else the next unused seq. It is
+-- a binary search: created_at is taken with the seq, so their orders differ only among concurrent
+-- writers, or after the server's clock was set back. Callers allow a margin of some seconds.
 create function "outbox".seq_at(at timestamptz) returns bigint
 language plpgsql volatile
 set search_path = pg_catalog, pg_temp
@@ -802,8 +801,8 @@ begin
 end
 $$;
 
--- Many messages in the order of the arrays, which must be of one length (or NULL: nothing given).
--- All or none: a problem names the place of its message, counted from 1.
+-- Enqueues many messages, all or none, in the order of the arrays. Each array has the same length,
+-- or is NULL for an omitted argument. An error names its message's index, counted from 1.
 create function "outbox".enqueue_many_bytes(
     topics text[], payloads bytea[], content_types text[] default null, keys text[] default null,
     headers jsonb[] default null, deliver_after timestamptz[] default null,
@@ -930,8 +929,8 @@ as $$
             52, 1), 53, 1), 'hex')::uuid
 $$;
 
--- The lock that gives a strict topic its total order for each key. 64 bits of hash: two keys that
--- collide wait for each other, and nothing worse.
+-- The lock that gives a strict topic its total order for each key. 64 bits of hash: a collision
+-- only makes two keys wait for each other.
 create function "outbox".key_lock(topic text, key text) returns bigint
 language sql immutable parallel safe
 set search_path = pg_catalog, pg_temp
@@ -939,8 +938,8 @@ as $$
     select hashtextextended('outbox' || ' ' || topic || ' ' || key, 0)
 $$;
 
--- Gives a strict topic its total order for each key: whoever holds the row takes the key's next
--- seqs.
+-- Gives a strict topic its total order for each key: the transaction that locks the row takes the
+-- key's next seqs.
 create function "outbox".lock_hash(hash bigint) returns void
 language plpgsql volatile
 set search_path = pg_catalog, pg_temp
@@ -959,21 +958,21 @@ $$;
 
 -- File: 05_outgoing.sql
 
--- A cheaper way in for the library: `insert into outgoing (...) values (...)` as the service's own
+-- A cheaper enqueue for the library: `insert into outgoing (...) values (...)` as the service's own
 -- prepared statement.
 --
--- outgoing holds nothing and nobody reads it. Its rule turns an insert into one of the log, under
--- the same checks and behind the same lock as the enqueue functions. A rule is a parsed statement: its
--- names were resolved when it was created, whatever the caller's search_path says, and its tables
--- are used with the rights of the view's owner, so that a writer still holds no right on a table
--- and can name neither xid nor seq. The server plans it once for each session, as part of the
--- caller's statement. A function that runs with its owner's rights under a pinned path instead sets up
--- and checks all of that at each call, which cost twice the insert.
+-- The view outgoing is empty and never read. Its rule redirects an insert to the message table,
+-- with the same checks and lock as the enqueue functions. A rule is stored parsed: its names were
+-- resolved at its creation, whatever the caller's search_path, and it uses its tables with the
+-- privileges of the view's owner. So a writer still has no privilege on a table, and can set
+-- neither xid nor seq. The server plans the rule once for each session, as part of the caller's
+-- statement. A SECURITY DEFINER function with a pinned search_path repeats that setup at each call,
+-- which cost twice as much as the insert.
 --
--- The condition is evaluated before the row is: a strict key is locked before the seq is taken,
--- and a message that breaks a limit takes none.
+-- The condition is evaluated before the row: a strict key is locked before the seq is taken, and a
+-- message that exceeds a limit takes no seq.
 
--- True, or the error that says what is wrong. For a message that failed the rule's own quick check.
+-- Validates a message that failed the rule's quick check. Returns true, or raises its error.
 create function "outbox".check_outgoing(
     topic text, key text, payload bytea, content_type text, headers jsonb,
     deliver_after timestamptz, expires_at timestamptz
@@ -992,7 +991,7 @@ begin
 end
 $$;
 
--- True, once the lock of a strict key is held.
+-- Takes the lock of a strict key, and returns true.
 create function "outbox".lock_outgoing(topic text, key text) returns boolean
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -1012,9 +1011,9 @@ create view "outbox".outgoing as
 comment on view "outbox".outgoing is
     'Where the Rust library enqueues. Always empty: a rule writes what is inserted to the log.';
 
--- A rule puts the caller's expressions in place of new's columns, as often as they are named. So they are
--- named once, behind a fence for the planner (OFFSET 0): what is checked is what is stored, whatever a
--- function of the caller answers the second time.
+-- A rule substitutes the caller's expression for each mention of a column of NEW. So each is
+-- mentioned once, in a subquery that OFFSET 0 keeps from being flattened. The stored value is then
+-- the checked one, even if the caller passes a volatile function.
 create rule enqueue as on insert to "outbox".outgoing do instead
     insert into "outbox".message
         (id, topic, key, payload, content_type, headers, deliver_after, expires_at)
@@ -1048,9 +1047,9 @@ create rule enqueue as on insert to "outbox".outgoing do instead
 
 -- Destinations, their routes, and messages that no route covers.
 
--- Places messages go. config is the destination as declared (JSON); paused and control_version
--- are changed by operators. id is the order of creation: the first destination counts what no
--- route covers.
+-- One row for each destination. config is the destination as declared (JSON); paused and
+-- control_version are changed by operators. id is the order of creation: the first destination
+-- counts what no route covers.
 create table "outbox".destination (
     name            text        collate "C" not null constraint destination_pkey primary key,
     id              integer     not null generated always as identity
@@ -1070,9 +1069,10 @@ create table "outbox".destination (
     publisher       text        collate "C" not null
 );
 
--- A destination as the library writes it (outbox-core/src/destination.rs): its relays could read no other one, and
--- would stop. jsonb shows each value in one form, with the same spaces and order of keys, so its text can be compared.
--- Literals with a backslash are E strings: a script may be parsed with standard_conforming_strings off.
+-- config must have the form that the library writes (outbox-core/src/destination.rs), because
+-- relays stop at any other. jsonb shows each value in one form, with the same spaces and order of
+-- keys, so its text can be compared. Literals with a backslash are E strings: a script may be
+-- parsed with standard_conforming_strings off.
 alter table "outbox".destination add constraint destination_config_readable check ((
     jsonb_typeof(config -> 'name') = 'string' and config ->> 'name' = name
     and (config -> 'patterns')::text ~ E'^\\[("[A-Za-z0-9._*-]{1,249}"(, )?)*\\]$'
@@ -1096,8 +1096,8 @@ alter table "outbox".destination add constraint destination_config_readable chec
 alter table "outbox".destination add constraint destination_name_plain
     check (name ~ '^[a-z0-9_-]{1,63}$') not valid;
 
--- Which topics a destination covers, and for which stretch of the log (both ends included; an open
--- end is NULL). A change of patterns closes the old routes at the last seq and opens new ones.
+-- Which topics a destination covers, and for which range of seqs (both ends included; an open end
+-- is NULL). A change of patterns closes the old routes at the last seq and opens new ones.
 create table "outbox".route (
     id           bigint not null generated always as identity constraint route_pkey primary key,
     destination  text   collate "C" not null
@@ -1112,8 +1112,9 @@ create table "outbox".route (
 );
 create index route_destination_idx on "outbox".route (destination, from_seq);
 
--- Brokers know the last epoch of each name. One that is declared anew goes on behind it, or its
--- relays would be fenced as many times as it had leaders before.
+-- The last epoch of each former destination name, which brokers remember too. A destination that
+-- reuses the name continues after it. Otherwise its relays would be fenced once for each earlier
+-- leader.
 create table "outbox".removed (
     name  text collate "C" not null constraint removed_pkey primary key,
     epoch bigint not null
@@ -1127,8 +1128,8 @@ create table "outbox".unrouted (
     last  bigint not null
 );
 
--- Work that one at a time may do. A declaration locks its row, and maintenance the table. The rows
--- never change.
+-- Locks for work that must not run concurrently. A declaration locks its row, and maintenance the
+-- table. The rows never change.
 create table "outbox".turn (
     name text collate "C" not null constraint turn_pkey primary key
 );
@@ -1138,10 +1139,11 @@ insert into "outbox".turn (name) values ('maintenance'), ('declare');
 
 -- Relays, their leases and sessions, and the identity of the store.
 
--- Heart beats. A relay is dead when its beat has not changed for the TTL on the observer's clock;
--- the store's clock is never compared, beat_at is for people. Unlogged, so that a heartbeat costs only
--- its commit record. After a crash or a promotion, the owner of a lease has one TTL to beat again.
--- Autovacuum writes to logged catalogs, so it never analyzes the table and seldom vacuums it.
+-- Heartbeats. A relay is dead when its column beat has not changed for the TTL on the observer's
+-- clock. The store's clock is never compared, and beat_at is for display. Unlogged, so that a
+-- heartbeat costs only its commit record. After a crash or a promotion, the owner of a lease has
+-- one TTL to send a heartbeat again. Autovacuum writes to logged catalogs, so it never analyzes the
+-- table and seldom vacuums it.
 create unlogged table "outbox".relay (
     instance text        collate "C" not null constraint relay_pkey primary key,
     beat     bigint      not null,
@@ -1232,7 +1234,7 @@ create trigger lease_login before insert or update of epoch on "outbox".lease
     for each row execute function "outbox".lease_login();
 
 -- A change of routes voids what sessions have read ahead under the old ones: their next settle
--- finds another route_version, changes nothing, and they open again at the cursor. Whoever changes
+-- finds another route_version, changes nothing, and they open again at the cursor. A change of
 -- routes locks the lease row first, then reads the last seq, then writes the routes, in one
 -- transaction: the lock keeps the cursor from passing that seq under the old routes.
 create function "outbox".route_changed() returns trigger
@@ -1248,8 +1250,9 @@ $$;
 create trigger route_changed after insert or update or delete on "outbox".route
     for each row execute function "outbox".route_changed();
 
--- The next epoch of a lease that is still as it was seen; NULL when somebody else was faster. Waits
--- for a settle of the old owner, so that none commits after this.
+-- Claims a lease that has not changed since the caller read it, and returns its next epoch. Returns
+-- NULL if another relay was faster. It waits for a running settle of the old owner, so none commits
+-- afterwards.
 create function "outbox".claim(destination text, instance text, seen_owner text, seen_epoch bigint)
 returns bigint
 language plpgsql volatile security definer
@@ -1268,7 +1271,7 @@ begin
 end
 $$;
 
--- Gives a lease back, unless it was lost.
+-- Releases a lease, unless it was lost.
 create function "outbox".release(destination text, instance text, held_epoch bigint) returns void
 language sql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -1277,8 +1280,8 @@ as $$
      where l.destination = release.destination and l.owner = instance and coalesce(l.login, session_user) = session_user and l.epoch = held_epoch
 $$;
 
--- The living relay that leads a destination. The store's clock is not compared to decide who leads,
--- only to tell people, and to keep an operator from taking a destination from under a relay.
+-- The live relay that leads a destination. The store's clock never decides leadership. It serves
+-- only reports, and keeps an operator from taking a destination away from a running relay.
 create function "outbox".led_by(wanted text) returns text
 language sql volatile
 set search_path = pg_catalog, pg_temp
@@ -1297,12 +1300,12 @@ create unlogged table "outbox".session (
     started_at  timestamptz not null default pg_postmaster_start_time()
 ) with (fillfactor = 50);
 
--- Which history of seqs this is, and where the store was last at home.
+-- Identifies this history of seqs, and the server on which the store last ran.
 --
--- Whatever a database holds is copied with it, so no number in it can tell a copy from the
--- original: only where it runs can. The row is made by the first relay that opens the store, and
--- compared by each that opens it later (outbox-postgres/src/identity.rs). history is random:
--- brokers know the store's messages by it, and `outbox adopt` gives a copy one of its own.
+-- A copy of a database has all of its data, so only the server distinguishes it from the original.
+-- The first relay that opens the store creates the row, and each later one compares it
+-- (outbox-postgres/src/schema/identity.rs). history is random, and identifies the store's messages
+-- to brokers. `outbox adopt` gives a copy a new one.
 create table "outbox".identity (
     one        boolean     not null default true constraint identity_pkey primary key check (one),
     history    uuid        not null,
@@ -1310,11 +1313,11 @@ create table "outbox".identity (
     system     bigint      not null,
     database   bigint      not null,
     relation   bigint      not null,
-    -- Another one: a standby was promoted, or a backup was restored to a point in time.
+    -- It changes when a standby is promoted, or a backup is restored to a point in time.
     timeline   integer     not null,
-    -- The same: it is the very server that was running then.
+    -- The server's start time. If it is unchanged, the same server is still running.
     started_at timestamptz not null,
-    -- How relays reach it, the latest last: host:port/database.
+    -- The addresses at which relays have reached it, as host:port/database, the latest last.
     places     text[]      not null,
     constraint identity_started_at_finite check (isfinite(started_at)),
     constraint identity_started_at_in_time
@@ -1350,7 +1353,7 @@ create table "outbox".open_alert (
 create sequence "outbox".flush_request;
 
 -- Cursors. Insert-only: one updated row gets slower with every settle while a snapshot is held. Two
--- tables take turns; house-keeping copies what is newest out of the idle one and truncates it.
+-- tables take turns; maintenance copies what is newest out of the idle one and truncates it.
 create sequence "outbox".progress_id cache 1;
 
 create table "outbox".progress_0 (
@@ -1404,10 +1407,10 @@ create view "outbox".progress as
                  order by b.id desc limit 1)) both_tables
             order by id desc limit 1) p;
 
--- When messages were sent, told apart by a reconciliation: a consumer has its time from then on,
--- and not from when they were created (docs/operations/reconcile.md). A message that simply goes through costs
--- nothing here: the rows of progress say when its turn was over, and what they said outlives their
--- tables, a row for each ten seconds.
+-- When messages were sent. Reconciliation measures a consumer's delay from then, not from their
+-- creation (docs/operations/reconcile.md). A message that is sent in order needs no row, because
+-- the progress rows show when the cursor passed it. This table keeps one of those for every ten
+-- seconds after their tables are truncated.
 create table "outbox".progress_history (
     destination  text           collate "C" not null
                  references "outbox".destination (name) on update cascade on delete cascade,
@@ -1422,7 +1425,7 @@ create table "outbox".progress_history (
 );
 create index progress_history_settled_idx on "outbox".progress_history (settled_at);
 
--- Messages that were sent out of their turn: retried, parked, or asked for again.
+-- Messages that were sent out of order: retried, parked or resent.
 create table "outbox".sent_late (
     destination text        collate "C" not null
                 references "outbox".destination (name) on update cascade on delete cascade,
@@ -1484,7 +1487,7 @@ create table "outbox".parked_key (
     constraint parked_key_pkey primary key (destination, topic, key)
 );
 
--- What operators asked for. Only the leader applies it, in a settle. At most 1,000 seqs a row.
+-- Operators' requests. Only the leader applies them, in a settle. At most 1,000 seqs a row.
 create table "outbox".request (
     id          bigint      not null generated always as identity constraint request_pkey primary key,
     destination text        collate "C" not null,
@@ -1503,13 +1506,13 @@ create index request_open_idx on "outbox".request (destination, (rate is not nul
     where applied_at is null;
 create index request_applied_idx on "outbox".request (applied_at) where applied_at is not null;
 
--- What became of messages, all of it or nothing. Answers this transaction's xid, which is taken
--- after every page that the session has read; NULL, and writes nothing, when the lease is lost or
+-- Writes the outcome of a batch atomically. Returns this transaction's xid, which is taken after
+-- every page that the session has read. Returns NULL, and writes nothing, when the lease is lost or
 -- the routes were changed.
 --
 -- The lease row is locked first, so that a takeover waits for this and this for a takeover; each
--- statement behind it sees what was committed until then. The arguments of each table are one array
--- a column.
+-- later statement sees what was committed until then. The arguments of each table are one array for
+-- each column.
 create function "outbox".settle(
     destination text, epoch bigint, route_version bigint, incarnation text, cursor bigint, high_water bigint,
     snapshot text, gaps text, gaps_age float8,
@@ -1636,7 +1639,7 @@ $$;
 
 -- The functions that declare, pause, rename, remove and adopt destinations.
 
--- One change of destinations at a time, to the end of its transaction. Relays go on meanwhile.
+-- Serializes changes of destinations, until the end of the transaction. Relays continue meanwhile.
 create function "outbox".declare_turn() returns void
 language plpgsql volatile
 set search_path = pg_catalog, pg_temp
@@ -1668,8 +1671,8 @@ begin
 end
 $$;
 
--- The destinations of these names as they were declared last. Whoever removes or renames one of
--- them is waited for, and nobody else.
+-- Returns the current declarations of these destinations. It waits only for a transaction that
+-- removes or renames one of them.
 create function "outbox".declared_now(names text[]) returns setof jsonb
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -1679,8 +1682,8 @@ begin
 end
 $$;
 
--- Keeps relays from taking the lease of a destination, and operators from asking something for it.
--- Answers the living relay that leads it.
+-- Blocks claims of a destination's lease, and operators' requests for it. Returns the live relay
+-- that leads it.
 create function "outbox".hold_destination(wanted text) returns text
 language plpgsql volatile
 set search_path = pg_catalog, pg_temp
@@ -1693,7 +1696,8 @@ begin
 end
 $$;
 
--- A new destination. What another one has sent that had its name before must not pass for its own.
+-- Adds a destination. What an earlier destination of that name has sent must not count as sent by
+-- this one.
 create function "outbox".add_destination(name text, config jsonb, paused boolean) returns void
 language sql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -1717,8 +1721,8 @@ as $$
      where d.name = change_destination.name
 $$;
 
--- Has the sessions of a destination, or of all, read anew what was decided. Whoever calls it for
--- one waits until others who did so have committed.
+-- Makes the sessions of one destination, or of all, reload the operators' decisions. A call for one
+-- destination waits until earlier callers have committed.
 create function "outbox".reload_destination(name text) returns void
 language sql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -1808,7 +1812,7 @@ begin
 end
 $$;
 
--- A destination covers a pattern from a seq on.
+-- Routes a pattern to a destination, from a seq on.
 create function "outbox".open_route(destination text, pattern text, from_seq bigint) returns void
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -1831,8 +1835,7 @@ begin
 end
 $$;
 
--- A destination no longer covers a pattern, from the next message on: nothing that was enqueued
--- before is left out.
+-- Ends a route after the last enqueued message, so that every earlier message is still delivered.
 create function "outbox".close_route(destination text, pattern text) returns void
 language sql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -1874,11 +1877,11 @@ begin
 end
 $$;
 
--- The newest progress of a destination again, as part of another history, and nobody leads it: its
--- owner led the other store. Transactions of another cluster mean nothing here: unless this is the
--- same one, the snapshot goes, and what it showed to be settled leaves the gaps. Seqs that are
--- missing stay there, for it is the caller who says which cluster this is, and somebody may be
--- about to commit them. Where nobody is, the next relay closes their gaps.
+-- Copies a destination's newest progress into a new history, and clears its lease, whose owner led
+-- the other store. The xids of another cluster are meaningless here. So unless the cluster is the
+-- same, the snapshot is dropped, and the seqs that it showed as settled leave the gaps. Missing
+-- seqs stay in the gaps: only the caller states which cluster this is, and a writer may be about to
+-- commit them. Otherwise the next relay closes those gaps.
 create function "outbox".adopt_progress(destination text, incarnation text, same_cluster boolean) returns void
 language sql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -1901,7 +1904,8 @@ as $$
     update "outbox".lease l set owner = null where l.destination = adopt_progress.destination;
 $$;
 
--- This is the store from now on, and these are its messages' names at brokers.
+-- Makes this store the authoritative one, and sets the history that identifies its messages to
+-- brokers.
 create function "outbox".adopt_identity(history uuid, system bigint, database bigint, relation bigint, timeline integer,
                                         started_at timestamptz, places text[]) returns void
 language sql volatile security definer
@@ -1922,8 +1926,8 @@ $$;
 
 -- The functions that resend, discard and edit messages.
 
--- Asks the leader of a destination to resend, discard or unblock messages; at most so many a
--- second, if that is said.
+-- Asks a destination's leader to resend, discard or unblock messages, optionally at a limited rate
+-- per second.
 create function "outbox".leave_request(destination text, action text, seqs bigint[], rate integer) returns void
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -1964,9 +1968,9 @@ begin
 end
 $$;
 
--- Takes messages out of the resends that the leader has not come to yet; answers how many they
--- were. What is left of a request gets another id: the leader may have read it as it was, and is
--- told so when it settles.
+-- Removes messages from the resend requests that the leader has not applied, and returns their
+-- number. The rest of a request gets a new id. A leader that has read the old request detects that
+-- when it settles.
 create function "outbox".withdraw(wanted text, gone bigint[]) returns bigint
 language sql volatile
 set search_path = pg_catalog, pg_temp
@@ -2000,7 +2004,8 @@ begin
 end
 $$;
 
--- Takes back what the leader has not come to yet; answers how many messages it named.
+-- Cancels the resend requests that the leader has not applied, and returns their number of
+-- messages.
 create function "outbox".cancel_resends(wanted text) returns bigint
 language sql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -2013,8 +2018,8 @@ as $$
     select coalesce(sum(messages), 0)::bigint from gone
 $$;
 
--- Messages of a topic that no route covers, in these stretches of the log. `offset 0` has each
--- stretch looked for by the index, and not the whole log for all of them.
+-- The messages of a topic that no route covers, in these ranges of seqs. `offset 0` forces one
+-- index scan for each range, instead of a scan of the whole message table.
 create function "outbox".uncovered(wanted text, stretches int8multirange) returns table (seq bigint)
 language sql volatile
 set search_path = pg_catalog, pg_temp
@@ -2028,12 +2033,13 @@ as $$
                           and m.topic like r.like_pattern)
 $$;
 
--- Has destinations deliver the messages of a topic that no route covered: they cover them from now
--- on, so that those behind a cursor come by themselves, and the others are asked for. Answers how
--- many messages there were.
+-- Makes destinations deliver the messages of a topic that no route covered, and returns their
+-- number. The new routes cover the messages that a cursor has yet to reach, and the others get
+-- resend requests.
 --
--- No index knows topics, so the log is searched while relays go on. What they pass meanwhile is
--- above the foremost cursor, or was in its gaps: only there it is looked once more while they wait.
+-- There is no index on topics, so the message table is scanned while relays continue. Whatever they
+-- pass meanwhile is above the highest cursor or was in its gaps. Only those ranges are scanned
+-- again while the relays wait.
 create function "outbox".resend_unrouted(wanted text, targets text[]) returns bigint
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -2102,8 +2108,8 @@ begin
 end
 $$;
 
--- What a destination is sent in place of a message's own payload and headers, where an operator has
--- mended them. The message stays as it was committed, and other destinations get that.
+-- An operator's replacement for a message's payload and headers, for one destination. The message
+-- stays as it was committed, and other destinations get the original.
 create table "outbox".edited (
     destination text        collate "C" not null
                 references "outbox".destination (name) on update cascade on delete cascade,
@@ -2151,9 +2157,8 @@ $$;
 
 -- Which messages must be kept, and the functions that delete the others (docs/operations/retention.md).
 
--- How long messages stay once every destination is past them. A relay asks for a retention of its
--- own; the store keeps them for at least what an operator has said here, so that nobody else can
--- have them removed sooner.
+-- The operator's minimum for how long messages stay after every destination has passed them. A
+-- relay requests its own retention, but no other role can have messages deleted sooner than this.
 create table "outbox".keeping (
     one       boolean  not null default true constraint keeping_pkey primary key check (one),
     retention interval not null default interval '7 days' check (extract(epoch from retention) >= 0),
@@ -2168,10 +2173,10 @@ create table "outbox".keeping (
 );
 insert into "outbox".keeping default values;
 
--- The retention that counts when `asked` is asked for, in seconds. Every function that removes by
--- age calls it first. An interval has months and days as well: they count as
--- 30 days and 24 hours when two are compared, and are the calendar's when one is subtracted, so
--- that one that seemed to be long removed what is new.
+-- The effective retention for a request of `asked`, as an interval of seconds. Every function that
+-- deletes by age calls it first. An interval's months and days count as 30 days and 24 hours in a
+-- comparison, but follow the calendar in a subtraction. So an interval that compares as long could
+-- otherwise delete new messages.
 create function "outbox".maintain_retention(asked interval) returns interval
 language plpgsql volatile
 set search_path = pg_catalog, pg_temp
@@ -2188,8 +2193,8 @@ begin
 end
 $$;
 
--- How much longer than the retention a message may stay: what it takes until its partition takes no
--- more.
+-- How much longer than the retention a message may stay: the time until its partition stops taking
+-- inserts.
 create function "outbox".retention_margin(retention interval) returns interval
 language sql immutable
 set search_path = pg_catalog, pg_temp
@@ -2210,9 +2215,9 @@ as $$
       left join "outbox".progress p on p.destination = d.name
 $$;
 
--- Seqs whose message must outlive its partition: somebody has a delivery row for it and may still
--- need it, or asked for it. Without settings it is inlined, so the caller's statement locks these
--- tables before it takes its snapshot.
+-- Seqs whose message must outlive its partition: a destination has a delivery record for it and may
+-- still need it, or a request names it. Without settings it is inlined, so the caller's statement
+-- locks these tables before it takes its snapshot.
 create function "outbox".wanted_seqs() returns table (seq bigint)
 language sql stable
 as $$
@@ -2262,8 +2267,8 @@ begin
 end
 $$;
 
--- Empties the oldest partition that is older than the retention and that nobody reads any more,
--- copying aside what must outlive it; answers NULLs when there is none.
+-- Empties the oldest partition that is older than the retention and that no destination still
+-- reads. It copies the messages that must outlive it to kept. Returns NULLs when there is none.
 --
 -- The lock on that one partition comes first: a transaction that inserted there and is still open
 -- holds it too, so a message is never removed before it could be seen. One that has a seq of it and
@@ -2386,7 +2391,7 @@ begin
 end
 $$;
 
--- Deletes what nobody needs any more: relays that have been silent for an hour and lead nothing,
+-- Deletes what is no longer needed: relays that have been silent for an hour and lead nothing,
 -- history that is older than the retention, kept messages, and the records of discarded and expired
 -- messages that are gone. Each statement finds its rows by an index.
 create function "outbox".maintain_sweep(retention interval) returns bigint
@@ -2714,15 +2719,15 @@ exception when lock_not_available then
 end
 $$;
 
--- Attaches one partition ahead of the sequence; answers its name, or NULL when enough are there.
+-- Attaches one partition ahead of the sequence, and returns its name, or NULL if there are enough.
 -- Each round starts with it, so it also notes and guards the partitions (12_unsent.sql).
 --
--- ATTACH lets inserts go on; it locks only the default partition, which is empty as a rule. When
--- rows fell into that one, because nobody attached in time, it is read as a whole for each
--- partition that is attached, and inserts into it wait for that. So the next partition is as wide
--- as all that are to stand ahead: inserts wait once, and go there when the next one comes. It
--- starts some way ahead, so that running inserts do not reach it while it is attached; the stretch
--- between stays in the default partition until its retention is over.
+-- ATTACH lets inserts continue, because it locks only the default partition, which is normally
+-- empty. If that has rows because maintenance was late, each ATTACH scans it while inserts into it
+-- wait. The next partition is then as wide as all the spare ones together, so inserts wait once,
+-- and use the new partition by the next ATTACH. It starts some way ahead, so that running inserts
+-- do not reach it during the ATTACH. The seqs before it stay in the default partition until their
+-- retention ends.
 create function "outbox".maintain_attach() returns text
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -2768,14 +2773,13 @@ begin
 end
 $$;
 
--- Moves the sequence on to the next partition, when the oldest message of the one that takes
--- inserts is older than the margin, or that partition has reached `bytes` and 1 MiB; answers how
--- many seqs were left out.
+-- Advances the sequence to the next partition if the current one's oldest message is older than the
+-- margin, or its size has reached both `bytes` and 1 MiB. Returns the number of skipped seqs.
 --
--- They are taken one by one, for nextval never goes back, whoever takes seqs at the same time.
--- setval would need a lock against every writer, or give seqs out twice. At most 1,000,000 in a
--- round, which cost about a second and no lock; a wider partition takes some rounds. To readers
--- they look like a transaction that was rolled back.
+-- It takes them one by one, because nextval is safe beside concurrent writers. setval would need a
+-- lock against every writer, or could issue a seq twice. A round takes at most 1,000,000, which
+-- costs about a second and no lock, so a wider partition takes several rounds. To readers they look
+-- like a transaction that was rolled back.
 create function "outbox".maintain_advance(retention interval, bytes bigint) returns bigint
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -2825,9 +2829,9 @@ as $$
     select "outbox".maintain_advance(retention, null)
 $$;
 
--- Drops the oldest empty partition that the sequence has passed, when more than four stand; answers
--- its name, or NULL. Dropping locks the whole log, for at most 50 ms: so one in a round, and the
--- last few are left alone, which cost nothing.
+-- Drops the oldest empty partition that the sequence has passed, if there are more than four.
+-- Returns its name, or NULL. A drop locks the whole message table for at most 50 ms. So a round
+-- drops only one, and keeps the last few, which cost nothing.
 create function "outbox".maintain_drop() returns text
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -2872,9 +2876,9 @@ begin
 end
 $$;
 
--- Lets the other progress table take the inserts, once the active one has grown: copies out of the
--- idle table what is newest for its destination, under its own id, so that a settle that is being
--- written now stays newer, and truncates it. Answers whether it did.
+-- Switches inserts to the idle progress table once the active one has grown, and returns whether it
+-- did. First it copies out the idle table's rows that are their destination's newest, and truncates
+-- it. They keep their ids, so that a concurrent settle stays newer.
 create function "outbox".maintain_rotate() returns boolean
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -2908,7 +2912,7 @@ begin
 end
 $$;
 
--- Keeps what a table of progress says before it is emptied.
+-- Copies a progress table's history to progress_history before the table is truncated.
 create function "outbox".keep_history(idle smallint) returns void
 language plpgsql volatile
 set search_path = pg_catalog, pg_temp
@@ -2925,8 +2929,8 @@ begin
 end
 $$;
 
--- Lets go of rows of strict keys, some at a time, once there are very many; answers how many went.
--- Locked ones are left out, and whoever waits for one that went makes it anew.
+-- Deletes a batch of rows of strict_key once it is very large, and returns their number. It skips
+-- locked rows. A writer that was waiting for a deleted row inserts it again.
 create function "outbox".maintain_keys() returns bigint
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -3955,9 +3959,9 @@ $$;
 
 -- Prepared messages (docs/guides/prepared.md).
 
--- Messages of services whose data is in another database: prepared here, which sends them to
--- nobody, and enqueued once the service has committed its own transaction (docs/guides/prepared.md). A
--- relay serves them over HTTP, and asks a service that says nothing what became of it.
+-- Messages of services whose data is in another database. A message is first prepared here, which
+-- does not send it, and is enqueued after the service has committed its own transaction. A relay
+-- serves this over HTTP, and asks for the outcome if a service does not report it.
 create table "outbox".prepared (
     id            uuid        not null constraint prepared_pkey primary key,
     client        text        collate "C" not null,
@@ -3965,13 +3969,13 @@ create table "outbox".prepared (
                   constraint prepared_state check (state in ('prepared', 'committed', 'rolled_back')),
     prepared_at   timestamptz not null default clock_timestamp(),
     decided_at    timestamptz,
-    -- How often the service was asked, when it is asked next, and what it said last.
+    -- The number of checks with the service, the time of the next, and the last response.
     checks        integer     not null default 0,
     next_check    timestamptz not null,
     last_answer   text,
-    -- It was asked so often that a person should know.
+    -- It has stayed undecided for enough checks to alert an operator.
     overdue       boolean     not null default false,
-    -- The message, as in the log.
+    -- The message, as in the message table.
     topic         text        collate "C" not null,
     key           text        collate "C",
     payload       bytea       not null,
@@ -3983,7 +3987,7 @@ create table "outbox".prepared (
 create index prepared_undecided on "outbox".prepared (client, next_check) where state = 'prepared';
 create index prepared_decided on "outbox".prepared (decided_at) where state <> 'prepared';
 
--- Once a prepared message is decided, only what tells it from another one is kept.
+-- Once a prepared message is decided, only this digest of its payload and headers is kept.
 create function "outbox".prepared_digest(payload bytea, headers jsonb) returns bytea
 language sql immutable
 set search_path = pg_catalog, pg_temp
@@ -3991,9 +3995,9 @@ as $$
     select sha256(sha256(payload) || convert_to(coalesce(headers::text, ''), 'UTF8'))
 $$;
 
--- Answers `new`; or, when the id is there already, the state of that message if it is the same one,
--- else `taken`; or `full` when the client has as many undecided ones as it may. Those are counted
--- before the insert, so that requests which come at once may go beyond by their number.
+-- Returns `new`, or `full` if the client has reached its limit of undecided messages. If the id
+-- exists, returns that message's state if it is the same message, and otherwise `taken`. The count
+-- precedes the insert, so concurrent requests can exceed the limit by their number.
 create function "outbox".prepare_message(
     client text, undecided_max bigint, check_after interval, id uuid, topic text, key text, payload bytea,
     content_type text, headers jsonb, deliver_after timestamptz, expires_at timestamptz
@@ -4040,8 +4044,8 @@ begin
 end
 $$;
 
--- Enqueues a prepared message under its own id, or gives it up, unless that was decided before;
--- answers what it is now. NULL: the client has no such message.
+-- Enqueues a prepared message under its own id, or rolls it back, unless it is already decided.
+-- Returns its state, or NULL if the client has no such message.
 create function "outbox".decide_prepared(client text, id uuid, verdict text) returns text
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -4537,15 +4541,15 @@ create table if not exists "outbox".inbox_dead (
         unique nulls not distinct (consumer, message_id, topic, "partition", "offset")
 );
 
--- How far the processes of each consumer are: they say so every few seconds, for `outbox status`
--- and for relays that watch them. It lies beside the inbox, in the consumer's own database; so it
--- can be created alone, before or after.
+-- The progress that each process of a consumer reports every few seconds, for `outbox status` and
+-- the relays' alerts. The table is in the consumer's own database, so it can be created alone,
+-- before or after the outbox.
 create table if not exists "outbox".inbox_consumer (
     consumer           text        collate "C" not null,
     instance           text        collate "C" not null,
-    -- When the oldest message was enqueued that is there and not applied; null: nothing waits.
+    -- The enqueue time of the oldest unapplied message, or null if there is none.
     waits_since        timestamptz constraint inbox_consumer_waits_since_finite check (isfinite(waits_since)),
-    -- Messages that wait; null: nobody can tell.
+    -- The number of unapplied messages, or null if it is unknown.
     waiting            bigint      constraint inbox_consumer_waiting_whole check (waiting >= 0),
     applied_per_second float8,
     arrived_per_second float8,
@@ -4555,16 +4559,16 @@ create table if not exists "outbox".inbox_consumer (
     constraint inbox_consumer_pkey primary key (consumer, instance)
 );
 
--- Up to when ids of a consumer were forgotten: what is not newer and not there may have been
--- applied.
+-- The time up to which a consumer's ids were pruned. A message that is no newer may have been
+-- applied although the inbox lacks its id.
 create table if not exists "outbox".inbox_pruned (
     consumer text        collate "C" not null constraint inbox_pruned_pkey primary key,
     up_to    timestamptz not null
 );
 
--- With an id goes the letter of its message: nobody could tell any more that this was applied
--- since, and it would be put back. Whoever forgets ids needs no right but that, and may do it by a
--- DELETE of his own.
+-- Pruning an id also deletes its message's dead letter. Otherwise nothing would show that the
+-- message was applied later, and it could be redriven. Because this is a trigger, a plain DELETE
+-- prunes correctly and needs no other privilege.
 create or replace function "outbox".inbox_forgotten() returns trigger
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -4581,16 +4585,16 @@ $$;
 create or replace trigger inbox_forgotten after delete on "outbox".inbox
     referencing old table as forgotten for each statement execute function "outbox".inbox_forgotten();
 
--- Consumers that are one role's. Whoever may accept for a consumer can make it skip a message, and
--- every writer may accept: so the owner of the schema names the role whose members may do so for
--- this one.
+-- Consumers that are restricted to one role. Accepting an id makes a consumer skip that message,
+-- and by default every writer may accept. So the schema's owner can name the role whose members may
+-- act for a consumer.
 create table "outbox".consumer (
     name text collate "C" not null constraint consumer_pkey primary key,
     role text collate "C" not null
 );
 
--- Refuses what is no consumer's name, and whoever must not speak for it. session_user, because a
--- function of another owner sees no other name of its caller.
+-- Rejects an invalid consumer name, and a login that may not act for the consumer. It checks
+-- session_user, because a SECURITY DEFINER function sees no other name of its caller.
 create function "outbox".check_consumer(consumer text) returns void
 language plpgsql volatile
 set search_path = pg_catalog, pg_temp
@@ -4675,7 +4679,7 @@ $$;
 
 -- File: 16_inbox_attempts.sql
 
--- The consumer contract's tables (docs/internals/consumers.md). They can also be created in a
+-- The consumer contract's tables (consumer/README.md). They can also be created in a
 -- database without an outbox.
 
 -- The queue: messages that a destination appended, or that were acknowledged at the broker, and are
@@ -4746,10 +4750,11 @@ create table if not exists "outbox".inbox_process (
 
 -- File: 16_inbox_backlog.sql
 
--- The tables that make inbox_deferred a queue (docs/internals/consumers.md). inbox_deferred gets no
+-- The tables that make inbox_deferred a queue (consumer/README.md). inbox_deferred gets no
 -- new column, because ALTER TABLE would wait for every running handler.
 
--- One row for each lane that has messages. Whoever adds a message to a lane locks its row.
+-- One row for each lane that has messages. A transaction that adds a message to a lane locks its
+-- row.
 create table if not exists "outbox".inbox_lane (
     consumer      text   collate "C" not null,
     lane          uuid   not null,
@@ -5684,7 +5689,7 @@ begin
 end
 $$;
 
--- Has the server end this transaction if its client freezes, because it holds the locks of lanes.
+-- Makes the server end this transaction if its client freezes, because it holds the locks of lanes.
 create or replace function "outbox".inbox_limit_idle() returns void
 language plpgsql volatile
 as $$
@@ -7614,18 +7619,19 @@ $$;
 
 -- How roles are created, privileges are granted, and objects get their owner.
 
--- Every right of every role, in one place, and again whenever `outbox migrate` runs.
+-- Every privilege of every role. Each run of `outbox migrate` grants them again.
 --
--- A role may be missing when a migration runs, or may not be acted for: on a managed server nobody
--- is a superuser. So each right is written down as the statement that gives it, and given when it
--- can be. What a later migration hands to grant_if() is written down as well.
+-- During a migration, a role may be missing or the login may not be allowed to act for it, because
+-- a managed server has no superuser. So each privilege is stored as its GRANT statement, which runs
+-- when it can. grant_if() also stores those of later migrations.
 create table "outbox".rights (
     id        integer not null generated always as identity constraint rights_pkey primary key,
     role      text    collate "C" not null,
     statement text    collate "C" not null constraint rights_statement unique
 );
 
--- Roles belong to the cluster. `outbox migrate` and `outbox doctor` say which could not be made.
+-- Roles belong to the cluster. `outbox migrate` and `outbox doctor` report those that could not be
+-- created.
 create function "outbox".ensure_role(name text) returns void
 language plpgsql
 set search_path = pg_catalog, pg_temp
@@ -7642,8 +7648,8 @@ exception
 end
 $$;
 
--- Invisible means lost: the relay would rather fail than be shown only some of the rows. A login
--- role does not inherit these settings, so each session sets them again.
+-- A message that row security hides would be lost, so the relay's queries must fail instead. A
+-- login role does not inherit these settings, so each session sets them again.
 create function "outbox".set_up_relay() returns void
 language plpgsql
 set search_path = pg_catalog, pg_temp
@@ -7725,13 +7731,13 @@ begin
 end
 $$;
 
--- Has everything in the schema belong to one role: whoever made the schema, or outbox_owner, as
--- which nobody logs in, where that was a superuser. So no function of the outbox runs with rights
--- that the owner of its tables does not have: his triggers would have them too, and with those of
--- one role for all outboxes of the cluster, every outbox.
+-- Gives all objects of the schema one owner: the role that created the schema or, if that was a
+-- superuser, outbox_owner, which cannot log in. No function then has more privileges than the
+-- tables' owner, whose triggers would run with them. With one role for all outboxes of a cluster,
+-- such a trigger could reach every outbox.
 --
--- Only what belongs to somebody else is changed, for a new owner takes a lock that every writer is
--- in the way of. The sequence of a column goes with its table.
+-- Only objects with another owner are altered, because that takes a lock that conflicts with every
+-- writer. A column's sequence follows its table.
 create function "outbox".own_all() returns void
 language plpgsql
 set search_path = pg_catalog, pg_temp
@@ -7774,8 +7780,8 @@ exception
 end
 $$;
 
--- Gives every right that is written down. `outbox migrate` calls it each time, so that roles which
--- were missing have theirs once they are there.
+-- Grants every stored privilege. Each `outbox migrate` calls it, so a role that was missing gets
+-- its privileges once it exists.
 create function "outbox".give_rights() returns void
 language plpgsql
 set search_path = pg_catalog, pg_temp

@@ -32,7 +32,7 @@ type Policy struct {
 	BlockKey    bool
 }
 
-// Consumer calls the inbox's functions for one run of a consumer. docs/internals/consumers.md
+// Consumer calls the inbox's functions for one run of a consumer. consumer/README.md
 // describes them.
 type Consumer struct {
 	Policy

@@ -1,4 +1,4 @@
-//! The calls of `docs/internals/consumers.md`, through a [`Driver`].
+//! The calls of `consumer/README.md`, through a [`Driver`].
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-/** The calls of the inbox's functions, which docs/internals/consumers.md describes. */
+/** The calls of the inbox's functions, which consumer/README.md describes. */
 import { randomUUID } from "node:crypto";
 import { storable } from "../checks";
 import { plain, type Query, schemaOf, sql, type Statement, withHint } from "../database";

@@ -1,4 +1,4 @@
-"""The calls of the inbox's functions (docs/internals/consumers.md), for either database."""
+"""The calls of the inbox's functions (consumer/README.md), for either database."""
 
 import json
 from dataclasses import dataclass

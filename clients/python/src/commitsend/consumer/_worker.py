@@ -1,4 +1,4 @@
-"""Runs attempts and passes failed messages to the database (docs/internals/consumers.md)."""
+"""Runs attempts and passes failed messages to the database (consumer/README.md)."""
 
 import math
 import time
