@@ -25,6 +25,13 @@ nav:
       - quickstart/go.md
       - quickstart/rust.md
       - quickstart/mysql.md
+  - Concepts:
+      - guides/states.md
+      - reference/guarantees.md
+      - reference/glossary.md
+      - guides/comparison.md
+      - benchmarks.md
+      - decisions.md
   - Clients:
       - clients/README.md
       - clients/contract.md
@@ -38,25 +45,16 @@ nav:
   - Guides:
       - guides/handlers.md
       - guides/event-types.md
-      - guides/states.md
-      - guides/failures.md
-      - guides/comparison.md
       - guides/timers.md
-      - guides/saga.md
-      - guides/enqueue-once.md
       - guides/message-formats.md
-      - guides/avro.md
-      - guides/large-payloads.md
       - guides/erase.md
       - guides/postgres.md
       - guides/mysql.md
       - guides/many-databases.md
       - guides/capture.md
-      - guides/from-debezium.md
       - guides/consumer.md
       - guides/consumer-scaling.md
       - guides/idempotency.md
-      - guides/request-reply.md
       - guides/celery.md
       - guides/prepared.md
   - Operations:
@@ -71,19 +69,12 @@ nav:
       - operations/roles.md
       - operations/migrations.md
       - operations/upgrading.md
-      - operations/connections.md
-      - operations/failover.md
-      - operations/blue-green.md
-      - operations/backups.md
       - operations/retention.md
       - operations/reconcile.md
-      - operations/sizing.md
   - Brokers:
       - brokers/README.md
       - brokers/inbox.md
       - brokers/kafka.md
-      - brokers/kafka-exactly-once.md
-      - brokers/kafka-managed.md
       - brokers/rabbitmq.md
       - brokers/nats.md
       - brokers/redis.md
@@ -94,39 +85,56 @@ nav:
       - brokers/rocketmq.md
       - brokers/http.md
       - brokers/postgres.md
-      - brokers/log.md
   - Reference:
-      - reference/guarantees.md
-      - reference/supported.md
       - reference/cli.md
-      - reference/cli-repair.md
-      - reference/cli-broker.md
       - reference/configuration.md
       - reference/modes.md
       - reference/sql.md
-      - reference/sql-mysql.md
-      - reference/message-status.md
       - reference/api.md
       - reference/telemetry.md
       - reference/files.md
-      - reference/glossary.md
-      - benchmarks.md
-  - Internals:
-      - internals/delivery.md
-      - internals/gaps.md
-      - internals/mysql.md
-      - internals/sharing.md
-      - internals/many-stores.md
-      - internals/consumers.md
-      - internals/timers.md
-      - internals/decisions.md
-      - internals/ledger.md
   - Bundled broker:
-      - bundled-broker/README.md
+      - brokers/log.md
       - bundled-broker/kafka-compatibility.md
       - bundled-broker/security.md
       - bundled-broker/limits.md
       - bundled-broker/recovery.md
-      - bundled-broker/log.md
-      - bundled-broker/transactions.md
       - bundled-broker/file-formats.md
+# One-line pointers. Released SQL names these files, so they must exist in the repository.
+not_in_nav: |
+  /guides/enqueue-once.md
+  /guides/large-payloads.md
+  /internals/consumers.md
+  /internals/gaps.md
+  /internals/mysql.md
+  /reference/message-status.md
+  /reference/sql-mysql.md
+plugins:
+  - search
+  # A redirect keeps the old URL's anchor.
+  - redirects:
+      redirect_maps:
+        brokers/kafka-exactly-once.md: brokers/kafka.md
+        brokers/kafka-managed.md: brokers/kafka.md
+        bundled-broker/README.md: brokers/log.md
+        bundled-broker/log.md: README.md#internals
+        bundled-broker/transactions.md: README.md#internals
+        guides/avro.md: guides/message-formats.md
+        guides/failures.md: guides/states.md
+        guides/from-debezium.md: guides/capture.md
+        guides/request-reply.md: guides/timers.md
+        guides/saga.md: guides/timers.md
+        internals/decisions.md: decisions.md
+        internals/delivery.md: README.md#internals
+        internals/ledger.md: README.md#internals
+        internals/many-stores.md: README.md#internals
+        internals/sharing.md: README.md#internals
+        internals/timers.md: README.md#internals
+        operations/backups.md: operations/retention.md
+        operations/blue-green.md: guides/postgres.md
+        operations/connections.md: guides/postgres.md
+        operations/failover.md: guides/postgres.md
+        operations/sizing.md: operations/README.md
+        reference/cli-broker.md: reference/cli.md
+        reference/cli-repair.md: reference/cli.md
+        reference/supported.md: reference/guarantees.md

@@ -1,4 +1,4 @@
-"""Runs the code of docs/guides/saga.md with a relay and Kafka."""
+"""Runs the saga of docs/guides/timers.md with a relay and Kafka."""
 
 import contextlib
 import re
@@ -9,7 +9,8 @@ from brokers import Kafka
 from support import CLIENTS, ROOT, build, run, unique, variable
 from test_packages import orders  # noqa: F401
 
-GUIDE = (ROOT / "docs/guides/saga.md").read_text()
+PAGE = (ROOT / "docs/guides/timers.md").read_text()
+GUIDE = PAGE.split("\n## A saga with a timeout\n")[1].split("\n## ")[0]
 PYTHON = CLIENTS / "python/.venv/bin/python"
 OUTCOMES = ["order.cancelled", "order.confirmed", "payment.refund_requested"]
 TOPICS = ["payments", "sagas"]
