@@ -53,7 +53,7 @@ def test_largest_payload_is_retried_applied_and_dead_lettered(db, broker, consum
         one.payload = one.payload.ljust(size)
     if isinstance(broker, Inbox):
         db.execute(f"{db.CALL} outbox.set_payload_limit({16 << 20})")
-        # As docs/guides/large-payloads.md advises for a relay that is short of CPU time.
+        # As docs/guides/message-formats.md advises for a relay that is short of CPU time.
         monkeypatch.setenv("OUTBOX_RELAY_LEASE_TTL", "1m")
     broker.publish([retried, dead, record("k", 2)])
     consumer = consume()

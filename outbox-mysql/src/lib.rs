@@ -13,7 +13,7 @@
 //! # How it differs from PostgreSQL
 //! A writer's row has an auto-increment number, but no seq. A sequencer inside the relay gives seqs
 //! to committed rows only, so destinations see no gaps and no late commits. It reads no binary log
-//! and locks no writer's row. `docs/internals/mysql.md` explains why this loses nothing.
+//! and locks no writer's row. `outbox-mysql/README.md` explains why this loses nothing.
 //!
 //! # Layers
 //! A module imports only from the rows below its own. A test checks the code against this table.

@@ -5,7 +5,7 @@
 //! [`Admin`](outbox_core::Admin). A consumer uses [`PostgresInbox`].
 //!
 //! To follow a message through the code, read `enqueue`, `read::session`, `read::page`,
-//! `paging::reading` and `read::settle`. `docs/internals/gaps.md` proves that no page skips one.
+//! `paging::reading` and `read::settle`. `outbox-postgres/README.md` proves that no page skips one.
 //!
 //! # Layers
 //! A module imports only from the rows below its own. A test checks the code against this table.

@@ -4,6 +4,14 @@ use std::path::{Path, PathBuf};
 
 use crate::harness::Place;
 
+/// Returns the text from the heading `## {heading}` to the next heading of that level.
+pub fn section<'a>(page: &'a str, heading: &str) -> &'a str {
+    let (_, rest) = page
+        .split_once(&format!("\n## {heading}\n"))
+        .expect(heading);
+    rest.split("\n## ").next().unwrap_or(rest)
+}
+
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
@@ -26,8 +34,6 @@ fn every_link_leads_to_a_file_or_a_heading() {
         "CONTRIBUTING.md",
         "SECURITY.md",
         "docs/reference/cli.md",
-        "docs/reference/cli-broker.md",
-        "docs/reference/cli-repair.md",
         "docs/reference/configuration.md",
     ] {
         let path = root().join(document);

@@ -6,15 +6,16 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 
 use outbox_tests::postgres::TestDb;
 
+use crate::documents::section;
 use crate::harness::{PATIENCE, Place, wait_for};
 
-const GUIDE: &str = include_str!("../../docs/guides/large-payloads.md");
+const GUIDE: &str = include_str!("../../docs/guides/message-formats.md");
 const USAGE: i32 = 2;
 const INPUT: i32 = 4;
 
 /// Returns the guide's code block in `language`.
 fn block(language: &str) -> &'static str {
-    let (_, rest) = GUIDE
+    let (_, rest) = section(GUIDE, "Large payloads")
         .split_once(&format!("```{language}\n"))
         .expect("a block");
     rest.split_once("```").expect("its end").0

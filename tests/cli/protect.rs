@@ -3,6 +3,7 @@
 use outbox_tests::postgres::TestDb;
 use sqlx::AssertSqlSafe;
 
+use crate::documents::section;
 use crate::harness::Place;
 
 const SUGGESTION: &str = "run `outbox protect`";
@@ -50,7 +51,7 @@ async fn init_protects_only_when_asked_and_doctor_suggests_it() {
 
 #[tokio::test]
 async fn reader_runs_the_manuals_queries_of_the_view() {
-    const MANUAL: &str = include_str!("../../docs/reference/message-status.md");
+    const MANUAL: &str = include_str!("../../docs/reference/sql.md");
     let (place, database) = (Place::new(), TestDb::new().await);
     let init = ["init", "--store", database.url(), "--broker", "log:./log"];
     place.run(&init).ended_with(0);
@@ -58,7 +59,9 @@ async fn reader_runs_the_manuals_queries_of_the_view() {
     enqueue.execute(database.pool()).await.expect("enqueue");
     let reader = database.login("outbox_reader").await.expect("login");
     let reader = sqlx::PgPool::connect(&reader).await.expect("connect");
-    let (_, rest) = MANUAL.split_once("```sql\n").expect("a block");
+    let (_, rest) = section(MANUAL, "The view `message_status`")
+        .split_once("```sql\n")
+        .expect("a block");
     let (block, _) = rest.split_once("```").expect("its end");
     let mut rows = Vec::new();
     for query in block.split_terminator(";\n") {

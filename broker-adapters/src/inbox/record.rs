@@ -14,7 +14,7 @@ use super::InboxUrl;
 /// The prefix of CloudEvents attributes in Kafka.
 const PREFIX: &str = "ce_";
 
-/// The envelope of `docs/internals/consumers.md`.
+/// The envelope of `consumer/README.md`.
 #[derive(Serialize)]
 struct Stored<'a> {
     topic: &'a str,

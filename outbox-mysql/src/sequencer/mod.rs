@@ -1,4 +1,4 @@
-//! Gives seqs to committed rows, in the order of their numbers (`docs/internals/mysql.md`).
+//! Gives seqs to committed rows, in the order of their numbers (`outbox-mysql/README.md`).
 //!
 //! All of its state is in `outbox_head`, and each write compares the head's version. So any number
 //! of processes can run it, and one that dies or freezes leaves nothing behind.

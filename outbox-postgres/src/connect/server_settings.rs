@@ -1,4 +1,4 @@
-//! The server settings that the store's statements rely on. `docs/operations/connections.md` lists
+//! The server settings that the store's statements rely on. `docs/guides/postgres.md` lists
 //! them.
 //!
 //! A direct connection gets them once. Behind a pooler they would reach other clients, so there

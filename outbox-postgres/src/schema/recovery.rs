@@ -3,8 +3,8 @@
 //!
 //! The schema's function `recover_sequence` finds these messages and gives them new seqs. It runs
 //! when a session opens, in each maintenance round, and in `adopt`. An open session only has to
-//! notice the reset and end ([`SequenceWatch`]). `docs/internals/gaps.md` describes what is found
-//! when.
+//! notice the reset and end ([`SequenceWatch`]). `outbox-postgres/README.md` describes what is
+//! found when.
 
 use chrono::{DateTime, Utc};
 use outbox_core::{Pending, Seq, StoreError};

@@ -2,7 +2,7 @@
 //!
 //! Every session keeps its own [`Reading`](crate::paging::reading::Reading). It only takes the
 //! result of another session's statement where its own statement could have returned the same.
-//! [`Tick`]s decide that. `docs/internals/sharing.md` has the argument.
+//! [`Tick`]s decide that. `outbox-postgres/sharing.md` has the argument.
 //!
 //! - `cache`: rows and snapshots; `budget`: their memory.
 //! - `member`: a session's access to its group.

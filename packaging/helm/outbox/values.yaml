@@ -72,7 +72,7 @@ serviceAccount:
 relay:
   # One relay leads each destination. The others take over when it stops.
   replicas: 2
-  # Raise the limit for many destinations with large payloads (docs/operations/sizing.md).
+  # Raise the limit for many destinations with large payloads (docs/operations/README.md#sizing).
   resources:
     requests:
       cpu: 100m

@@ -30,7 +30,7 @@ fn delivers_and_consumes(name: &str, address: &str, source: &str) {
 fn kafka_by_its_page_for_each_message_once() {
     let kafka = started(kafka::start());
     with_topic(&kafka);
-    delivers_and_consumes("kafka-exactly-once", kafka.url(), kafka.url());
+    delivers_and_consumes("kafka#Exactly-once publishing", kafka.url(), kafka.url());
 }
 
 #[test]

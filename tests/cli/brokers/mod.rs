@@ -21,6 +21,7 @@ use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use tokio::runtime::Runtime;
 
+use crate::documents::section;
 use crate::harness::{PATIENCE, Place, wait_for};
 
 const TOPIC: &str = "orders";
@@ -28,9 +29,13 @@ const COUNT: usize = 200;
 /// Of the topic at Kafka.
 const PARTITIONS: i32 = 3;
 /// Pages whose brokers keep what was read, so that it can be compared.
-const KEEPING: [&str; 4] = ["kafka", "kafka-exactly-once", "nats", "redis"];
+const KEEPING: [&str; 4] = ["kafka", "kafka#Exactly-once publishing", "nats", "redis"];
 
+/// Returns a broker's page, or one section of it for `NAME#HEADING`.
 fn page(name: &str) -> String {
+    if let Some((name, heading)) = name.split_once('#') {
+        return section(&page(name), heading).to_owned();
+    }
     let pages = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/brokers");
     std::fs::read_to_string(pages.join(format!("{name}.md"))).expect("every broker has a page")
 }

@@ -7,7 +7,7 @@
 //!
 //! A gap records only *where* a row may still appear. The row's xid and two snapshots decide
 //! *whether* it is new (`reading`). Nearby gaps can therefore be merged safely, and there are never
-//! more than [`GAPS_MAX`], however many seqs are rolled back. `docs/internals/gaps.md` has the
+//! more than [`GAPS_MAX`], however many seqs are rolled back. `outbox-postgres/README.md` has the
 //! proof. This module does no I/O.
 
 use std::collections::BTreeMap;

@@ -13,7 +13,7 @@
 //! rows may be.
 //!
 //! This module reads through [`MessageTable`], so that a simulation can replace the server.
-//! `docs/internals/gaps.md` has the proof.
+//! `outbox-postgres/README.md` has the proof.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -1,6 +1,7 @@
 //! Judges a trace by the plan and the documented guarantees. It uses no code of the relay.
 //!
-//! Every bound and every exception here is one that `docs/reference/guarantees.md` states.
+//! Every bound and every exception here is one that `docs/reference/guarantees.md` or
+//! `relay/tests/simulation/README.md` states.
 
 mod alerts;
 mod attempts;
