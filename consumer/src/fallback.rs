@@ -16,6 +16,9 @@ use crate::state::outages::{INBOX, Outages};
 use crate::state::{End, State};
 use crate::transaction::{Applied, Begun, Failed, RecordFailure};
 
+/// Users filter log output by this name, so it does not follow the module's path.
+const LOGGER: &str = "outbox_consumer::worker";
+
 /// Applies what comes through `buffer` until `stop`.
 ///
 /// A transaction in flight is finished; a pause is cut short; what waits in the buffer is left.
@@ -85,7 +88,7 @@ impl<I: Inbox> Worker<I> {
                 self.attempt(batch, 1, more).await?
             {
                 self.state.metrics.batches_split.increment(1);
-                tracing::debug!(size, after, %error, "batch failed; splitting it");
+                tracing::debug!(target: LOGGER, size, after, %error, "batch failed; splitting it");
                 self.size = after.unwrap_or(size / 2).clamp(1, size - 1);
                 continue;
             }

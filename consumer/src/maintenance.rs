@@ -20,6 +20,9 @@ use crate::state::outages::{INBOX, Outages};
 use crate::state::{End, State};
 use crate::transaction::{describe, with_timeout};
 
+/// Users filter log output by this name, so it does not follow the module's path.
+const LOGGER: &str = "outbox_consumer::reporter";
+
 const PRUNE_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Dropping it loses one report at most.
@@ -53,7 +56,10 @@ impl<I: Inbox> Maintenance<I> {
                 let sent = inbox.report(state.consumer(), instance, &report);
                 match timeout(limits::REPORT_INTERVAL, sent).await {
                     Ok(sent) => self.log(sent.map_err(describe)),
-                    Err(_) => tracing::debug!("timed out writing a progress report"),
+                    Err(_) => tracing::debug!(
+                        target: LOGGER,
+                        "timed out writing a progress report"
+                    ),
                 }
             }
         }
@@ -110,9 +116,13 @@ impl<I: Inbox> Maintenance<I> {
         match &sent {
             Ok(()) => {}
             Err(error) if self.is_failing => {
-                tracing::debug!(consumer, error, "failed to write a progress report");
+                tracing::debug!(
+                    target: LOGGER,
+                    consumer, error, "failed to write a progress report"
+                );
             }
             Err(error) => tracing::warn!(
+                target: LOGGER,
                 consumer,
                 error,
                 "failed to report consumer progress; `outbox status` cannot show it"
@@ -163,7 +173,7 @@ pub(crate) async fn stop<I: Inbox>(state: &State<I>, lost: u64) {
     let sent = timeout(limit, heartbeat(state, "stop", lost, None)).await;
     if let Err(error) = sent.unwrap_or_else(|elapsed| Err(elapsed.to_string())) {
         let consumer = state.consumer();
-        tracing::warn!(consumer, error, "failed to record the shutdown");
+        tracing::warn!(target: LOGGER, consumer, error, "failed to record the shutdown");
     }
 }
 
@@ -172,7 +182,7 @@ pub(crate) async fn prune<I: Inbox>(state: Arc<State<I>>, age: Duration) {
     let consumer = state.consumer();
     loop {
         if let Err(error) = state.contract().prune_consumer(consumer, age).await {
-            tracing::warn!(consumer, %error, "failed to prune the inbox");
+            tracing::warn!(target: LOGGER, consumer, %error, "failed to prune the inbox");
         }
         sleep(PRUNE_INTERVAL).await;
     }

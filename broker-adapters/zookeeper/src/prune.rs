@@ -6,6 +6,9 @@ use zookeeper_client::{Client, Error};
 
 use crate::paths::NodePaths;
 
+/// Users filter log output by this name, so it does not follow the module's path.
+const LOGGER: &str = "outbox_zookeeper::old";
+
 /// Marks that are removed at a time.
 const AT_ONCE: usize = 100;
 
@@ -37,6 +40,7 @@ pub async fn remove_old(client: Client, paths: NodePaths, first: NaiveDate) {
     };
     if let Err(error) = removed.await {
         tracing::debug!(
+            target: LOGGER,
             %days, %error,
             "cannot delete old inbox entries; the next cleanup will retry"
         );

@@ -18,6 +18,9 @@ use crate::reader::{Fetcher, Reader};
 use crate::state::{End, State};
 use crate::{fallback, limits};
 
+/// Users filter log output by this name, so it does not follow the module's path.
+const LOGGER: &str = "outbox_consumer::running";
+
 /// Checks the inbox, and then reads and applies until `stop`. Dropping the future aborts its tasks.
 pub(crate) async fn run<I: Inbox>(
     state: Arc<State<I>>,
@@ -145,6 +148,7 @@ async fn stop_workers<I: Inbox>(
     };
     if timeout(state.settings.shutdown_timeout, all).await.is_err() {
         tracing::warn!(
+            target: LOGGER,
             consumer = state.consumer(),
             workers = workers.len(),
             "shutdown timed out; rolling back unfinished transactions"
@@ -158,8 +162,14 @@ async fn stop_workers<I: Inbox>(
 async fn commit_last(consumer: &str, reader: &mut Reader) {
     match timeout(limits::STOP_COMMIT_MAX, reader.commit()).await {
         Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::warn!(consumer, %error, "failed to commit the final offsets"),
-        Err(_) => tracing::warn!(consumer, "timed out committing the final offsets"),
+        Ok(Err(error)) => tracing::warn!(
+            target: LOGGER,
+            consumer, %error, "failed to commit the final offsets"
+        ),
+        Err(_) => tracing::warn!(
+            target: LOGGER,
+            consumer, "timed out committing the final offsets"
+        ),
     }
     // The broker notices a missing member by itself after a while.
     let _ = timeout(limits::STOP_CLOSE_MAX, reader.close()).await;

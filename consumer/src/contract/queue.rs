@@ -18,6 +18,9 @@ use crate::state::outages::{INBOX, Outages};
 use crate::state::{End, State};
 use crate::transaction::with_timeout;
 
+/// Users filter log output by this name, so it does not follow the module's path.
+const LOGGER: &str = "outbox_consumer::contract::due";
+
 /// The longest time between two polls, which renew leases of 5 s.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -120,7 +123,10 @@ impl<I: Inbox> Queue<I> {
             Err(error) if state.probe().await.is_ok() => {
                 self.outages.end(INBOX);
                 let consumer = state.consumer();
-                tracing::warn!(consumer, error, "failed to fetch from the inbox's queue");
+                tracing::warn!(
+                    target: LOGGER,
+                    consumer, error, "failed to fetch from the inbox's queue"
+                );
                 self.outages.pause(POLL_INTERVAL).await?;
                 return Ok(now);
             }
@@ -205,6 +211,7 @@ impl<I: Inbox> Queue<I> {
         let topic = &*job.record.partition.topic;
         if self.state.has_broker && self.unhandled.insert(topic.to_owned()) {
             tracing::error!(
+                target: LOGGER,
                 consumer = self.state.consumer(),
                 topic,
                 "no handler for the topic of a deferred message, so its key waits. Hint: add one"

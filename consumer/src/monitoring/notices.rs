@@ -11,6 +11,9 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::limits;
 
+/// Users filter log output by this name, so it does not follow the module's path.
+const LOGGER: &str = "outbox_consumer::notices";
+
 /// Something worth an alert.
 #[derive(Debug)]
 pub(crate) enum Notice {
@@ -64,7 +67,7 @@ impl Notices {
     pub(crate) fn send(&self, notice: Notice) {
         let Some(sender) = &self.sender else { return };
         if let Err(error) = sender.try_send((self.task_id, notice)) {
-            tracing::warn!(%error, "alert dropped: the alert sinks are too slow");
+            tracing::warn!(target: LOGGER, %error, "alert dropped: the alert sinks are too slow");
         }
     }
 }
@@ -215,12 +218,20 @@ async fn deliver(sink: &dyn AlertSink, origin: &AlertOrigin, alert: &Alert) {
             Ok(Ok(())) => return,
             Ok(Err(error)) => error.to_string(),
             Err(_) => {
-                return tracing::warn!(sink = sink.name(), "alert dropped: the sink timed out");
+                return tracing::warn!(
+                    target: LOGGER,
+                    sink = sink.name(), "alert dropped: the sink timed out"
+                );
             }
         };
         match delays.next() {
             Some(delay) => tokio::time::sleep(delay).await,
-            None => return tracing::warn!(sink = sink.name(), %error, "failed to deliver an alert"),
+            None => {
+                return tracing::warn!(
+                    target: LOGGER,
+                    sink = sink.name(), %error, "failed to deliver an alert"
+                );
+            }
         }
     }
 }

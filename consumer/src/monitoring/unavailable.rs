@@ -8,6 +8,9 @@ use uuid::Uuid;
 
 use crate::monitoring::notices::{Notice, Notices};
 
+/// Users filter log output by this name, so it does not follow the module's path.
+const LOGGER: &str = "outbox_consumer::postponed";
+
 /// The subject of [`HandlerError::outage`](crate::HandlerError::outage).
 pub(crate) const DEPENDENCY: &str = "a dependency of the handler";
 
@@ -51,6 +54,7 @@ impl Unavailable {
         {
             state.warned_at = Some(Instant::now());
             tracing::warn!(
+                target: LOGGER,
                 consumer = self.consumer,
                 error,
                 "{DEPENDENCY} is unavailable; its messages wait and use no attempt"

@@ -23,6 +23,9 @@ use crate::reader::acks::Acks;
 use crate::settings::Settings;
 use crate::transaction::{Applier, describe};
 
+/// Users filter log output by this name, so it does not follow the module's path.
+const LOGGER: &str = "outbox_consumer::shared";
+
 pub(crate) struct State<I: Inbox> {
     pub(crate) applier: Applier<I>,
     /// One for each handler, in their order.
@@ -88,6 +91,7 @@ impl<I: Inbox> State<I> {
     pub(crate) fn retrying(&self, record: &Record, attempts: u32, delay: Duration, error: &str) {
         self.metrics.retries.increment(1);
         tracing::warn!(
+            target: LOGGER,
             consumer = self.consumer(), place = %place(record), attempts, ?delay, error,
             "record failed; retrying"
         );
@@ -100,6 +104,7 @@ impl<I: Inbox> State<I> {
             Postponement::RetryAfter(delay) => {
                 let consumer = self.consumer();
                 tracing::debug!(
+                    target: LOGGER,
                     consumer,
                     records,
                     ?delay,
@@ -120,7 +125,7 @@ impl<I: Inbox> State<I> {
             dead.attempts,
             dead.error
         );
-        tracing::error!("{}", one_line(&text));
+        tracing::error!(target: LOGGER, "{}", one_line(&text));
         self.notices.send(Notice::Dead(text));
         let Some(callback) = &self.settings.on_dead_letter else {
             return;
@@ -130,9 +135,15 @@ impl<I: Inbox> State<I> {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
                 let error = one_line(&error.to_string());
-                tracing::error!(consumer, %id, %error, "the dead-letter callback failed");
+                tracing::error!(
+                    target: LOGGER,
+                    consumer, %id, %error, "the dead-letter callback failed"
+                );
             }
-            Err(_) => tracing::error!(consumer, %id, "the dead-letter callback timed out"),
+            Err(_) => tracing::error!(
+                target: LOGGER,
+                consumer, %id, "the dead-letter callback timed out"
+            ),
         }
     }
 

@@ -13,6 +13,9 @@ use crate::monitoring::notices::{Notice, Notices};
 use crate::monitoring::unavailable::DEPENDENCY;
 use crate::state::{End, State};
 
+/// Users filter log output by this name, so it does not follow the module's path.
+const LOGGER: &str = "outbox_consumer::outages";
+
 /// What the inbox is called in alerts.
 pub(crate) const INBOX: &str = "the inbox";
 
@@ -51,12 +54,15 @@ impl<I: Inbox> Outages<I> {
         if outages == 2 {
             // A handler's outage has a warning of its own.
             if part == INBOX {
-                tracing::error!(consumer, error, "{part} is unavailable; waiting for it");
+                tracing::error!(
+                    target: LOGGER,
+                    consumer, error, "{part} is unavailable; waiting for it"
+                );
             }
             let text = format!("consumer {consumer:?} is waiting for {part}: {error}");
             self.notices.send(Notice::Outage(part.to_owned(), text));
         } else {
-            tracing::debug!(consumer, error, outages, "{part} is unavailable");
+            tracing::debug!(target: LOGGER, consumer, error, outages, "{part} is unavailable");
         }
         self.pause(outage_pause(outages)).await
     }
@@ -73,7 +79,7 @@ impl<I: Inbox> Outages<I> {
                 self.state.health.set_database(true);
             }
             let consumer = self.state.consumer();
-            tracing::info!(consumer, "{part} is available again");
+            tracing::info!(target: LOGGER, consumer, "{part} is available again");
             self.notices.send(Notice::Recovered(part.to_owned()));
         }
     }

@@ -24,6 +24,9 @@ use crate::connect::server::SERVER;
 use crate::error::{corrupt, missing_row, other};
 use crate::sql::{Sql, sql};
 
+/// Users filter log output by this name, so it does not follow the module's path.
+const LOGGER: &str = "outbox_mysql::identity";
+
 /// Addresses that are remembered. A relay behind a local proxy has a new one on each machine.
 const ADDRESSES_MAX: usize = 32;
 
@@ -160,6 +163,7 @@ async fn follow(
     db.commit().await?;
     if recorded {
         tracing::warn!(
+            target: LOGGER,
             "the store has failed over {change}. Delivery resumes under a new history, and may \
              send duplicates"
         );

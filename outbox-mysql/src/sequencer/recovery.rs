@@ -15,6 +15,9 @@ use crate::connect::pool::Db;
 use crate::error::{other, refused, went_back};
 use crate::sql::sql;
 
+/// Users filter log output by this name, so it does not follow the module's path.
+const LOGGER: &str = "outbox_mysql::recovery";
+
 /// A repair starts again when another sequencer has written.
 const ATTEMPTS_MAX: usize = 20;
 
@@ -166,7 +169,10 @@ async fn apply(
     if !head.write(db, change).await? {
         return Ok(false);
     }
-    tracing::warn!("{problem}. The sequence is repaired, and the waiting messages are delivered");
+    tracing::warn!(
+        target: LOGGER,
+        "{problem}. The sequence is repaired, and the waiting messages are delivered"
+    );
     let waiting = sql!(
         "select count(*) from outbox_message where n > {high}",
         high = head.unsequenced.high

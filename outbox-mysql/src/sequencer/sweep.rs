@@ -13,6 +13,9 @@ use crate::limits::{SWEEP_NEWEST_NUMBERS, SWEEP_RUNS};
 use crate::schema::runs::BLOCK;
 use crate::sql::sql;
 
+/// Users filter log output by this name, so it does not follow the module's path.
+const LOGGER: &str = "outbox_mysql::sweep";
+
 /// How often a result is stored again because a sequencer was faster.
 const ATTEMPTS: usize = 5;
 
@@ -106,6 +109,7 @@ impl Window {
         let stored = store(db, head, (self.from, self.through), gaps).await?;
         if stored {
             tracing::warn!(
+                target: LOGGER,
                 "found messages that had no seq; they are delivered now, out of order. Hint: \
                  enqueue only through the procedures, keep the server's clock from jumping, and \
                  restore all of the outbox's tables together"

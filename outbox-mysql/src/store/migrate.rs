@@ -12,6 +12,9 @@ use crate::schema::role::Role;
 use crate::schema::version::{has_initial_rows, missing_procedure, outdated, usable_version};
 use crate::sql::{Sql, sql};
 
+/// Users filter log output by this name, so it does not follow the module's path.
+const LOGGER: &str = "outbox_mysql::admin::migrate";
+
 const CONTEXT: &str = "migrate";
 
 const NEEDS_ALL: &str = "migrate as a login that has ALL PRIVILEGES on the database";
@@ -57,7 +60,10 @@ async fn migrate(store: &MySqlStore, db: &mut Db) -> Result<u32, StoreError> {
     }
     replace_outdated(store, db).await?;
     if let Err(error) = definers::renew_orphaned_guard(db).await {
-        tracing::warn!(%error, "failed to check or renew the trigger of `outbox protect`");
+        tracing::warn!(
+            target: LOGGER,
+            %error, "failed to check or renew the trigger of `outbox protect`"
+        );
     }
     Ok(u32::try_from(found.max(MYSQL_VERSION)).unwrap_or(u32::MAX))
 }
@@ -92,7 +98,10 @@ async fn run_each(
                     continue;
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "calls of {name} can fail while it is replaced");
+                    tracing::warn!(
+                        target: LOGGER,
+                        %error, "calls of {name} can fail while it is replaced"
+                    );
                 }
             }
         }

@@ -13,6 +13,9 @@ use super::pool::{Greeting, Pool, Watch};
 use crate::error::OrStoreError;
 use crate::sql::{RING, Statements};
 
+/// Users filter log output by this name, so it does not follow the module's path.
+const LOGGER: &str = "outbox_postgres::bell";
+
 /// One for all schemas: the payload names the schema.
 const CHANNEL: &str = "outbox_ring";
 
@@ -42,7 +45,10 @@ impl Listener {
                 self.idle_drops = 0;
                 return Ok(());
             };
-            tracing::warn!(%error, "lost the connection for wake-up notifications; reconnecting");
+            tracing::warn!(
+                target: LOGGER,
+                %error, "lost the connection for wake-up notifications; reconnecting"
+            );
             pool.terminate(&listening.greeting);
             self.listening = None;
             self.idle_drops = match pool.since_check() > SUSPENDED_AFTER {
@@ -64,13 +70,14 @@ impl Listener {
                     return Ok(());
                 }
                 Err(error) if error.class() == Class::Permanent => return Err(error),
-                Err(error) => tracing::debug!(%error, "failed to {DOING}"),
+                Err(error) => tracing::debug!(target: LOGGER, %error, "failed to {DOING}"),
             }
             tokio::time::sleep(pause).await;
             pause = RETRY_MAX.min(pause * 2);
         }
         if !std::mem::replace(&mut self.warned_of_pooler, true) {
             tracing::warn!(
+                target: LOGGER,
                 "wake-up notifications do not pass a connection pooler, so a message may wait \
                  for relay.poll_idle. Hint: connect directly, or set store.direct for a pooler in \
                  session mode"

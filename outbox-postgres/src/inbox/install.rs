@@ -14,6 +14,9 @@ use super::pool::OwnTx;
 use super::{BEGIN, PostgresInbox, code, failed, is_unavailable};
 use crate::connect::lock_wait::{LockWait, is_lock_timeout};
 
+/// Users filter log output by this name, so it does not follow the module's path.
+const LOGGER: &str = "outbox_postgres::inbox_install";
+
 /// How often [`PostgresInbox::migrate`] starts again because other processes create the same
 /// tables.
 const RACES_MAX: u32 = 50;
@@ -50,6 +53,7 @@ impl PostgresInbox {
             Err(error) if is_unavailable(&error) => Err(failed(error)),
             Err(error) => {
                 tracing::warn!(
+                    target: LOGGER,
                     %error,
                     "the inbox lacks the consumer's functions or has older ones, so attempts may be \
                      counted in memory, and a consumer needs a broker. Hint: run \
@@ -188,6 +192,7 @@ impl PostgresInbox {
         }
         // An inbox of an older version keeps working without the upgrade.
         tracing::warn!(
+            target: LOGGER,
             %error,
             "the inbox was created by an older version: a dead letter may overwrite another one, \
              and this consumer's progress may not be visible. Hint: run PostgresInbox::migrate \

@@ -20,6 +20,9 @@ use super::session::PostgresSession;
 use crate::error::{OrStoreError, corrupt};
 use crate::sql::{DUE, EDITED, PARKED, PARKED_ROWS, REQUESTED, REQUESTS};
 
+/// Users filter log output by this name, so it does not follow the module's path.
+const LOGGER: &str = "outbox_postgres::session_waiting";
+
 /// The most seqs in one scan after a marker. It filters by key, which has no index.
 const MARKER_SCAN_SEQS: Seq = 250_000;
 
@@ -384,6 +387,7 @@ async fn fetch(
     let messages = fetch_all(session, &seqs[..taken]).await?;
     if let Some(seq) = seqs[..taken].iter().find(|seq| !messages.contains_key(seq)) {
         tracing::error!(
+            target: LOGGER,
             destination = session.lease.destination,
             seq,
             "a delivery record refers to a message that is no longer retained. Hint: discard it"

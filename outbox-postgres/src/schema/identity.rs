@@ -37,6 +37,9 @@ use crate::connect::wal::{UNKNOWN_TIMELINE, Wal};
 use crate::error::{OrStoreError, corrupt};
 use crate::sql::{IDENTITY, IDENTITY_LEASE, IDENTITY_NOTE, IDENTITY_UPGRADED, Statements};
 
+/// Users filter log output by this name, so it does not follow the module's path.
+const LOGGER: &str = "outbox_postgres::identity";
+
 const CONTEXT: &str = "read the store's identity";
 
 /// How many of the store's addresses are recorded. The oldest is dropped first. Relays that connect
@@ -206,6 +209,7 @@ impl Identity {
             .or_store("record the store's location")?;
         if let (Some(_), Some(_), Some(before)) = (noted, failover, before) {
             tracing::warn!(
+                target: LOGGER,
                 from = %before.location,
                 to = %self.here,
                 "failover: the store runs on a new primary. Messages that only the old primary \

@@ -15,6 +15,9 @@ use crate::connect::lock_wait::is_lock_timeout;
 use crate::error::store_error;
 use crate::sql::{RECOVER, Statements};
 
+/// Users filter log output by this name, so it does not follow the module's path.
+const LOGGER: &str = "outbox_postgres::recovery";
+
 /// How many of the newest settled messages a relay checks.
 const DEPTH: i64 = 5_000;
 
@@ -46,6 +49,7 @@ pub(crate) async fn recover(
     let moved: Option<i64> = row.try_get(0)?;
     if let Some(messages) = moved {
         tracing::warn!(
+            target: LOGGER,
             messages,
             "the message sequence moved backwards. It was advanced, and the messages committed \
              in the meantime got new seqs"

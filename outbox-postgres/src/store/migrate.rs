@@ -25,6 +25,9 @@ use crate::schema::admin_db::AdminDb;
 use crate::schema::{history, version};
 use crate::sql::{ADMIN_HAND_OVER, ADMIN_HAS_INBOX, GIVE_RIGHTS};
 
+/// Users filter log output by this name, so it does not follow the module's path.
+const LOGGER: &str = "outbox_postgres::admin::migrate";
+
 /// How often a migration that lost a race for a row of the catalogues is run again. Roles belong to
 /// the cluster, and two databases may be migrated at once.
 const RACES_MAX: u32 = 50;
@@ -61,6 +64,7 @@ pub(crate) async fn migrate(db: &AdminDb<'_>, trusted: Option<&str>) -> Result<u
             Err(Failure::Sql(error)) if is_lock_timeout(&error) => {
                 if wait.is_first() {
                     tracing::warn!(
+                        target: LOGGER,
                         "an open transaction holds a table that the migration needs: retrying for \
                          up to {LOCK_WAIT_MAX:?}"
                     );

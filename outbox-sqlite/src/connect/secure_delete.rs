@@ -6,6 +6,9 @@ use sqlx::{AssertSqlSafe, ConnectOptions, Connection, SqliteConnection};
 
 use super::existing_options;
 
+/// Users filter log output by this name, so it does not follow the module's path.
+const LOGGER: &str = "outbox_sqlite::erase";
+
 /// How long the checkpoint waits for readers. Writers wait as long.
 const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -40,6 +43,7 @@ pub(crate) async fn empty_wal(path: &std::path::Path) {
         Err(error) => error.to_string(),
     };
     tracing::warn!(
+        target: LOGGER,
         "the write-ahead log of {} may still hold erased data: {problem}. Hint: run PRAGMA \
          wal_checkpoint(TRUNCATE)",
         path.display()

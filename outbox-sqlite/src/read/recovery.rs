@@ -16,6 +16,9 @@ use crate::schema::preconditions::{REBUILT, is_intact, needs_adopt};
 use crate::schema::row::{get, now};
 use crate::schema::sequence::set_sequence;
 
+/// Users filter log output by this name, so it does not follow the module's path.
+const LOGGER: &str = "outbox_sqlite::recovery";
+
 const CONTEXT: &str = "check the message sequence";
 
 /// The sequence, the highest seq in the file, and the seq after which messages were skipped: they
@@ -116,6 +119,7 @@ pub(crate) async fn repair(
     set.map_err(|e| failed(CONTEXT, e))?;
     note(tx, "recover", "the store", messages).await?;
     tracing::warn!(
+        target: LOGGER,
         messages,
         "the message sequence moved backwards. It was advanced, and the messages committed in \
          the meantime got new seqs"

@@ -11,6 +11,9 @@ use crate::handle::{SqliteStore, commit};
 use crate::schema::row::now;
 use crate::schema::version::{ADDITIVE, BREAKING, exists, usable_version};
 
+/// Users filter log output by this name, so it does not follow the module's path.
+const LOGGER: &str = "outbox_sqlite::admin::migrate";
+
 /// Runs the missing migrations. The write lock serializes concurrent calls.
 pub(crate) async fn run(store: &SqliteStore) -> Result<u32, StoreError> {
     check_integrity(store).await?;
@@ -30,7 +33,10 @@ pub(crate) async fn run(store: &SqliteStore) -> Result<u32, StoreError> {
     commit(tx).await?;
     if (1..SQLITE_VERSION).contains(&found) {
         let path = store.path().display();
-        tracing::warn!("upgraded the store {path} from version {found} to {SQLITE_VERSION}");
+        tracing::warn!(
+            target: LOGGER,
+            "upgraded the store {path} from version {found} to {SQLITE_VERSION}"
+        );
     }
     Ok(u32::try_from(found.max(SQLITE_VERSION)).unwrap_or(u32::MAX))
 }

@@ -15,6 +15,9 @@ use crate::state::End;
 use crate::state::outages::INBOX;
 use crate::transaction::with_timeout;
 
+/// Users filter log output by this name, so it does not follow the module's path.
+const LOGGER: &str = "outbox_consumer::contract::runner::deferring";
+
 /// The longest pause while `inbox_defer` has too many messages that are retrying.
 const FULL_PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -154,6 +157,7 @@ impl<I: Inbox> Worker<I> {
             rejections = rejections.saturating_add(1);
             if rejections == 1 {
                 tracing::warn!(
+                    target: LOGGER,
                     consumer = deferral.consumer,
                     max_pending = deferral.max_pending,
                     "too many messages are retrying; a worker waits until one has an outcome"

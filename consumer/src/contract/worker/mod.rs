@@ -24,6 +24,9 @@ use crate::state::outages::{INBOX, Outages};
 use crate::state::{End, State};
 use deferral::Reason;
 
+/// Users filter log output by this name, so it does not follow the module's path.
+const LOGGER: &str = "outbox_consumer::contract::runner";
+
 /// The longest wait in memory. A later instant could overflow.
 const WAIT_MAX: Duration = Duration::from_secs(365 * 86_400);
 
@@ -201,7 +204,10 @@ impl<I: Inbox> Worker<I> {
                 (Verdict::Defer, _) => self.defer(jobs, 0, Reason::Turn).await?,
                 (Verdict::DeadLettered, _) => {
                     let (consumer, id) = (state.consumer(), jobs[0].id);
-                    tracing::info!(consumer, "skipping message {id}: it was dead-lettered");
+                    tracing::info!(
+                        target: LOGGER,
+                        consumer, "skipping message {id}: it was dead-lettered"
+                    );
                     self.skip(jobs);
                 }
                 // It may also just wait for its turn, so it must use no attempt.
@@ -240,6 +246,7 @@ impl<I: Inbox> Worker<I> {
             for &at in &failed.claimed {
                 let (consumer, id) = (state.consumer(), jobs[at].id);
                 tracing::warn!(
+                    target: LOGGER,
                     consumer,
                     error = failure.error,
                     "message {id} used no attempt"
@@ -265,7 +272,10 @@ impl<I: Inbox> Worker<I> {
             state.metrics.batches_split.increment(1);
         }
         let Some(at) = failed.culprit else {
-            tracing::debug!(size, error = failure.error, "batch failed; splitting it");
+            tracing::debug!(
+                target: LOGGER,
+                size, error = failure.error, "batch failed; splitting it"
+            );
             self.size = failed.after.unwrap_or(size / 2).clamp(1, size - 1);
             return Ok(());
         };

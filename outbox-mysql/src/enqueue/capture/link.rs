@@ -13,6 +13,9 @@ use crate::handle::MySqlStore;
 use crate::sql::Sql;
 use crate::sql::row::Columns;
 
+/// Users filter log output by this name, so it does not follow the module's path.
+const LOGGER: &str = "outbox_mysql::capture::link";
+
 pub(super) const CAPTURING: &str = "capture the table";
 
 /// How long the table lock is retried.
@@ -81,7 +84,7 @@ impl Link {
         self.fetch("set session lock_wait_timeout = 60").await?;
         match done {
             Err(e) if number(&e) == Some(LOCK_WAIT_TIMEOUT) && began.elapsed() < LOCK_WAIT_MAX => {
-                tracing::warn!("an open transaction holds the table: retrying");
+                tracing::warn!(target: LOGGER, "an open transaction holds the table: retrying");
                 sleep(PAUSE).await;
                 Ok(false)
             }

@@ -14,6 +14,9 @@ use crate::connect::server_settings::SESSION_SETTINGS;
 use crate::error::OrStoreError;
 use crate::sql::SUBSCRIBED;
 
+/// Users filter log output by this name, so it does not follow the module's path.
+const LOGGER: &str = "outbox_postgres::pool::check";
+
 /// How long the statements of a greeting or a check may take.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -153,7 +156,10 @@ impl Pool {
             if direct {
                 connection.execute(SESSION_SETTINGS).await?;
             } else if !self.is_pooled() {
-                tracing::debug!("the URL leads to a connection pooler: no session state is kept");
+                tracing::debug!(
+                    target: LOGGER,
+                    "the URL leads to a connection pooler: no session state is kept"
+                );
                 self.0.statements.stateless().set();
             }
             let subscribed = self.0.statements.get(SUBSCRIBED);
@@ -184,7 +190,10 @@ impl Pool {
         if !moved || server.writable || !known.writable {
             state.server = Some(server);
             if moved {
-                tracing::info!("the URL leads to another server, or the server has restarted");
+                tracing::info!(
+                    target: LOGGER,
+                    "the URL leads to another server, or the server has restarted"
+                );
             }
             if moved || known.writable && !server.writable {
                 self.retire(&mut state, false);
@@ -223,7 +232,7 @@ impl Pool {
             let _running = running;
             loop {
                 if let Err(error) = pool.check().await {
-                    tracing::debug!(%error, "failed to check the store's server");
+                    tracing::debug!(target: LOGGER, %error, "failed to check the store's server");
                 }
                 pool.0.events.send_replace(());
                 sleep(CHECK_PAUSE).await;
@@ -251,7 +260,10 @@ impl Pool {
             for signal in &signals {
                 match raw.execute(AssertSqlSafe(signal.statement())).await {
                     Err(sqlx::Error::Database(error)) => {
-                        tracing::debug!(%error, "failed to stop an abandoned backend");
+                        tracing::debug!(
+                            target: LOGGER,
+                            %error, "failed to stop an abandoned backend"
+                        );
                     }
                     Err(error) => return Err(error),
                     Ok(_) => {}

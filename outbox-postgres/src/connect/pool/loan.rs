@@ -14,6 +14,9 @@ use super::{Lane, Open, Pool, Slot, Watch};
 use crate::connect::server_settings::{BEGIN_POOLED_CALL, pooled_begin};
 use crate::error::{OrStoreError, is_read_only};
 
+/// Users filter log output by this name, so it does not follow the module's path.
+const LOGGER: &str = "outbox_postgres::pool::loan";
+
 /// A connection that was idle for longer is pinged before a session uses it.
 const PING_AFTER: Duration = Duration::from_secs(1);
 
@@ -147,7 +150,7 @@ impl Loan {
                 Ok(rows)
             }
             Err(error) => {
-                tracing::debug!(%error, "a call in one round trip failed");
+                tracing::debug!(target: LOGGER, %error, "a call in one round trip failed");
                 Ok(Vec::new())
             }
         }

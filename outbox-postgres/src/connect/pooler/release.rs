@@ -17,6 +17,9 @@ use tokio::time::{Instant, timeout};
 
 use crate::connect::Connector;
 
+/// Users filter log output by this name, so it does not follow the module's path.
+const LOGGER: &str = "outbox_postgres::pooler::release";
+
 /// A pooler queues statements while its server is down.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -149,7 +152,10 @@ pub(crate) async fn release(
     let closing = close_surplus(connector, &mut connections, since, most);
     let closed = timeout(RELEASE_TIMEOUT, closing).await;
     if !matches!(closed, Ok(Ok(()))) {
-        tracing::debug!(result = ?closed, "failed to release the pooler's server connections");
+        tracing::debug!(
+            target: LOGGER,
+            result = ?closed, "failed to release the pooler's server connections"
+        );
     }
     for connection in connections {
         connection.close().await.ok();
@@ -169,7 +175,7 @@ async fn close_surplus(
     let plan = with_pooler(connector, |pooler| {
         pooler.plan(&backends, &abandoned, since.elapsed())
     });
-    tracing::debug!(?plan, "releasing the pooler's server connections");
+    tracing::debug!(target: LOGGER, ?plan, "releasing the pooler's server connections");
     let (Plan::Abandon(surplus) | Plan::Terminate(surplus)) = plan else {
         connection.execute("commit").await?;
         return connection.close().await;
@@ -207,6 +213,7 @@ async fn end(connector: &Connector, mut connection: PgConnection, plan: Plan) ->
     let is_first = |pooler: &mut Pooler| !std::mem::replace(&mut pooler.has_warned, true);
     if error.code().as_deref() == Some(DENIED) && with_pooler(connector, is_first) {
         tracing::warn!(
+            target: LOGGER,
             "the pooler at {} keeps a server connection for each database, which can exceed \
              store.connections_max, and this login cannot close them: {error}. Hint: limit the \
              login's server connections in the pooler (in PgBouncer: max_user_connections), or grant \

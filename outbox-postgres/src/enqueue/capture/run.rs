@@ -20,6 +20,9 @@ use crate::error::{OrStoreError, store_error};
 use crate::handle::PostgresStore;
 use crate::schema::version::reject_untrusted_objects;
 
+/// Users filter log output by this name, so it does not follow the module's path.
+const LOGGER: &str = "outbox_postgres::capture::run";
+
 const CAPTURING: &str = "capture the table";
 
 const AFTER_DDL: &str = "run the backfill after their migration has ended";
@@ -72,6 +75,7 @@ pub async fn install(
                 if cure == AFTER_DDL && restarts < RESTARTS_MAX =>
             {
                 tracing::warn!(
+                    target: LOGGER,
                     "another session alters {table}: the backfill starts again after it"
                 );
                 restarts += 1;
@@ -380,6 +384,7 @@ async fn apply(tx: &mut PgConnection, table: &str, script: &Script) -> Result<()
             .map_err(failed)?;
         if wait.is_first() {
             tracing::warn!(
+                target: LOGGER,
                 "an open transaction holds {table}: retrying for up to {LOCK_WAIT_MAX:?}"
             );
         }

@@ -10,6 +10,9 @@ use super::options::{SecurityError, User};
 use super::users::random;
 use super::{Hash, Verifier};
 
+/// Users filter log output by this name, so it does not follow the module's path.
+const LOGGER: &str = "outbox_broker::security::made";
+
 /// The key prefix in the log. The mechanism and the user name follow.
 const KEY: &str = "user/";
 
@@ -47,6 +50,7 @@ pub(crate) async fn delete_replaced(log: &Log, users: &[User]) {
         return;
     }
     tracing::info!(
+        target: LOGGER,
         forgotten = kept.len(),
         "configured users replaced users of the same name that were created through the Kafka \
          protocol; their old passwords were deleted"

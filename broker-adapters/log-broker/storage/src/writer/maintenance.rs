@@ -19,6 +19,9 @@ use crate::wal::{Entry, WalFiles};
 use crate::writer::Request;
 use crate::writer::retention::expired;
 
+/// Users filter log output by this name, so it does not follow the module's path.
+const LOGGER: &str = "outbox_log_broker::writer::keeper";
+
 /// When the maintenance thread acts.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MaintenanceOptions {
@@ -162,14 +165,14 @@ impl Maintenance {
 
     fn checkpoint_or_warn(&self) {
         if let Err(error) = self.checkpoint() {
-            tracing::warn!(%error, "the checkpoint failed; will retry");
+            tracing::warn!(target: LOGGER, %error, "the checkpoint failed; will retry");
         }
     }
 
     fn round(&self) {
         let now_ms = crate::wall_ms();
         if let Err(error) = self.retain(now_ms) {
-            tracing::warn!(%error, "retention failed; will retry");
+            tracing::warn!(target: LOGGER, %error, "retention failed; will retry");
         }
         // It fails when the log is being closed.
         let _ = self.forget_idle(now_ms);

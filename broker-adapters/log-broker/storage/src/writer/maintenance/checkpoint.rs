@@ -13,6 +13,9 @@ use crate::tables::snapshot::{AT_ONCE, Snapshot, TopicRecord};
 use crate::tables::{PendingCleanup, Tables};
 use crate::writer::syncing::{sync_files, sync_names};
 
+/// Users filter log output by this name, so it does not follow the module's path.
+const LOGGER: &str = "outbox_log_broker::writer::keeper::checkpoint";
+
 impl Maintenance {
     /// Whether the WAL is as large as it may be. The writer makes a checkpoint itself then, or
     /// waits for the one that is being made: the maintenance thread may be waiting for the writer.
@@ -94,7 +97,7 @@ impl Maintenance {
         }
         self.tidy(dirty);
         if let Err(error) = self.files.release_below(state.wal_position) {
-            tracing::warn!(%error, "failed to release old WAL files");
+            tracing::warn!(target: LOGGER, %error, "failed to release old WAL files");
         }
         Ok(state.wal_position)
     }
@@ -134,7 +137,7 @@ impl Maintenance {
             if let Some(index) = sealed.index.get()
                 && let Err(error) = index.save(storage, &sealed.path)
             {
-                tracing::warn!(%error, "failed to save a segment index");
+                tracing::warn!(target: LOGGER, %error, "failed to save a segment index");
             }
         }
         let files = dirty.unneeded.iter().map(|p| (p, storage.remove(p)));
@@ -142,12 +145,16 @@ impl Maintenance {
         for (path, removed) in files.chain(dirs.map(|p| (p, storage.remove_dir(p)))) {
             let closing = self.progress().closing;
             if closing.is_some_and(|since| since.elapsed() > limits::TIDY_AT_CLOSE_MAX) {
-                tracing::info!("the remaining obsolete files will be removed at the next start");
+                tracing::info!(
+                    target: LOGGER,
+                    "the remaining obsolete files will be removed at the next start"
+                );
                 return;
             }
             match removed {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
                     tracing::warn!(
+                        target: LOGGER,
                         %error,
                         path = %path.display(),
                         "failed to remove an obsolete file; the next start removes it"
