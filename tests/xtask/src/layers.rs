@@ -4,7 +4,15 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-const CRATE_ROOTS: &[&str] = &["relay/src/lib.rs"];
+const CRATE_ROOTS: &[&str] = &[
+    "relay/src/lib.rs",
+    "outbox-postgres/src/lib.rs",
+    "outbox-mysql/src/lib.rs",
+    "outbox-sqlite/src/lib.rs",
+    "consumer/src/lib.rs",
+    "broker-adapters/kafka/src/lib.rs",
+    "cli/src/main.rs",
+];
 
 /// Returns the row of each top-level module, counted from the top.
 fn rows(crate_root: &str) -> BTreeMap<&str, usize> {
