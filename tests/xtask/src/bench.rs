@@ -6,26 +6,20 @@ use anyhow::Result;
 use outbox_test_servers::isolation::isolate;
 
 use crate::cargo::{build, root, step};
-use crate::setup;
 
-/// Builds the benchmarks, and the programs that some of them start.
-const BUILD: [&str; 9] = [
+/// Builds the benchmarks, and the binary that some of them start.
+const BUILD: [&str; 7] = [
     "build",
     "--release",
     "-p",
     "outbox-bench",
     "-p",
     "outbox-cli",
-    "-p",
-    "outbox-tests",
     "--bins",
 ];
 
 /// Runs one benchmark in release mode; its last line is one JSON object.
 pub fn run(name: &str, rest: &[&str]) -> Result<bool> {
-    if name == "broker" {
-        setup::provide_librdkafka()?;
-    }
     // Not by `cargo run`: it would select other features, and build everything again.
     let Some(built) = build("build in release mode", &BUILD)? else {
         return Ok(false);

@@ -8,7 +8,7 @@ use crate::cargo::{BROKERS, DOCKER, cargo, run_build, step, with_clippy};
 pub fn run() -> Result<bool> {
     let fuzz = [
         "fmt",
-        "--manifest-path=log-broker/fuzz/Cargo.toml",
+        "--manifest-path=broker-adapters/log-broker/fuzz/Cargo.toml",
         "--check",
     ];
     let formatted = step("format", &mut cargo(["fmt", "--all", "--check"]))?

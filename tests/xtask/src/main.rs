@@ -81,9 +81,8 @@ usage: cargo xtask test                  the core: the binary, PostgreSQL, SQLit
                                          real servers to try the relay against, until Ctrl-C
        cargo xtask fuzz [TARGET] [--seconds N]
                                          hostile bytes for each fuzz target, 60 s unless told
-       cargo xtask bench NAME [--json]   drain, latency, write-cost, held-xmin, gaps, idle, flights,
-                                         failing-keys, backlog, reconcile, ui, avro, timers, or
-                                         consume, adapters or broker with the rows to run;
+       cargo xtask bench NAME [--json]   drain, latency, failing-keys, backlog, reconcile, ui, avro,
+                                         timers, or consume or adapters with the rows to run;
                                          --messages N sizes some
        cargo xtask bench debezium [ROW]... [--loopback] [--ours] [--binary FILE] [--runs N]
                                          beside Debezium: drain, exactly-once, latency, rare, write,

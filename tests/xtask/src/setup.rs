@@ -163,7 +163,7 @@ const JEMALLOC: Need = Need {
     packages: &["libjemalloc-dev"],
 };
 
-/// What librdkafka needs to be built, with its load generator and its own tests.
+/// What librdkafka needs to be built, with its own tests.
 const LIBRDKAFKA: [Need; 2] = [
     Need {
         name: "librdkafka-tools",
