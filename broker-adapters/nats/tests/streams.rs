@@ -316,7 +316,10 @@ async fn consumers_read_each_topic_of_a_stream_from_where_they_were() {
         .collect();
     let pattern = |text: &str| text.parse::<TopicPattern>().expect("a pattern");
     for part in sent.chunks(1_000) {
-        let answer = broker.publish(&batch("shop", 1, part.to_vec())).await;
+        let mut serial = batch("shop", 1, part.to_vec());
+        // One key takes a round trip for each message, which is slow on a busy machine.
+        serial.patience *= 30;
+        let answer = broker.publish(&serial).await;
         expect_sent(&answer.into_result().expect("no outage"), false);
         // Each time another process.
         let source = source(server.url()).await;
