@@ -10,7 +10,7 @@
 //! - `docker`: a server as a container.
 //! - [`PgBouncer`]: a pooler in transaction mode in front of a server.
 //! - [`Meter`]: a proxy that counts statements, rows and connections.
-//! - [`embedded`]: the binaries of another major version, from npm.
+//! - [`Major`]: the binaries of another major version, from conda-forge.
 //!
 //! Where a server comes from, first match wins:
 //!
@@ -24,7 +24,7 @@ mod binaries;
 mod database;
 #[cfg_attr(not(feature = "docker"), path = "postgres/no_docker.rs")]
 mod docker;
-pub mod embedded;
+mod major;
 mod meter;
 mod pgbouncer;
 mod process;
@@ -33,6 +33,7 @@ pub mod switch;
 
 pub use binaries::{BIN_VARIABLE, Binaries};
 pub use database::TestDb;
+pub use major::Major;
 pub use meter::Meter;
 pub use pgbouncer::PgBouncer;
 pub use server::{Server, ServerOptions, URL_VARIABLE};

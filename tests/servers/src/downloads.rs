@@ -37,23 +37,24 @@ pub fn keep(name: &str, recipe: &str, make: impl FnOnce(&Path) -> Result<()>) ->
 /// Installs one `version` of `packages` from conda-forge, and returns the environment's directory.
 pub(crate) fn conda(name: &str, version: &str, packages: &[&str]) -> Result<PathBuf> {
     let kept = keep(&format!("{name}-{version}"), version, |folder| {
-        let mut create = Command::new("micromamba");
-        create
-            .args(["create", "--quiet", "--yes", "--override-channels"])
-            .args(["--channel", "conda-forge", "--prefix"])
-            .arg(folder.join("env"))
-            .args(
-                packages
-                    .iter()
-                    .map(|package| format!("{package}={version}")),
-            );
-        run(
-            &mut create,
-            &format!("install {name}"),
-            "install micromamba",
-        )
+        install_conda(&folder.join("env"), version, packages)
     });
     Ok(kept?.join("env"))
+}
+
+/// Installs one `version` of `packages` from conda-forge into the new directory `prefix`.
+///
+/// # Errors
+/// When micromamba is missing or fails.
+pub fn install_conda(prefix: &Path, version: &str, packages: &[&str]) -> Result<()> {
+    let mut create = Command::new("micromamba");
+    create
+        .args(["create", "--quiet", "--yes", "--override-channels"])
+        .args(["--channel", "conda-forge", "--prefix"])
+        .arg(prefix)
+        .args(packages.iter().map(|name| format!("{name}={version}")));
+    let purpose = format!("install {}", packages.join(", "));
+    run(&mut create, &purpose, "install micromamba")
 }
 
 /// A program of this machine.
