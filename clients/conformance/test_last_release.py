@@ -45,17 +45,19 @@ def test_package_passes_the_tests_of_the_last_release(package: Path, tree: Path)
 
 @pytest.mark.xdist_group("rust")
 def test_crate_passes_the_tests_of_the_last_release(tree: Path) -> None:
-    # With a copy of this build and the same selection, Cargo compiles no dependency again.
+    # With a copy of this build and the runner's packages, Cargo reuses the dependencies.
     built, target = Path(variable("OUTBOX_TEST_BINARY")).parent, tree / "target"
     (target / "debug/deps").mkdir(parents=True)
     run("cp", "-a", built / "build", built / ".fingerprint", target / "debug")
     for file in (built / "deps").glob("*.*"):
-        shutil.copy2(file, target / "debug/deps")
+        if not re.match("(lib)?(outbox|commitsend)", file.name):
+            shutil.copy2(file, target / "debug/deps")
     (target / "servers").symlink_to(built.parent / "servers")
     variables = {"CARGO_TARGET_DIR": str(target), "CARGO_INCREMENTAL": "0"}
     if os.system("pkg-config --exists openssl") == 0:
         variables["OPENSSL_NO_VENDOR"] = "1"
-    tests = ["--workspace", "--frozen", "--test=client", "--test=vectors"]
+    packages = ["outbox-test-features", "outbox-cli", "commitsend", "outbox-conformance"]
+    tests = ["--frozen", "--test=client", "--test=vectors", *(f"-p{name}" for name in packages)]
     printed = run("cargo", "test", *tests, cwd=tree, **variables, **DOWNLOADS)
     assert len(re.findall(r"^test result: ok\. [1-9]", printed, re.MULTILINE)) == 2
     shutil.rmtree(target)
