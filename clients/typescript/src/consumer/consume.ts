@@ -1,13 +1,13 @@
 import { describe, SetupError } from "../errors";
-import { Context, reason } from "./context";
+import { Context, reason } from "./state";
 import { type Health, Status } from "./health";
 import type { TypedMessage } from "./message";
 import { type BatchConsumerOptions, type ConsumerOptions, settingsOf } from "./options";
 import { Queue } from "./queue";
-import { Reports } from "./reports";
+import { Reports } from "./maintenance";
 import type { Reader, Source } from "./source";
 import { controller, outageBackoff, sleep, within } from "./waiting";
-import { Workers } from "./workers";
+import { Workers } from "./scheduler";
 
 const PRUNE_INTERVAL_MS = 3_600_000;
 /** How long a shutdown waits for the last acknowledgements and report, and to leave the group. */

@@ -1,7 +1,7 @@
 /** Reads the consumer's queue in the database. */
 import { rootMessage, SetupError } from "../errors";
-import { type Context, inTime, reason } from "./context";
-import type { Workers } from "./workers";
+import { type Context, inTime, reason } from "./state";
+import type { Workers } from "./scheduler";
 
 /** The longest time between two fetches, which also renew and release the leases of lanes. */
 const RENEW_MS = 1000;

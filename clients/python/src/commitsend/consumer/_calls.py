@@ -10,7 +10,7 @@ from .._envelope import TOMBSTONE
 from .._errors import mysql_number, sqlstate
 from .._sql import Query
 from ._job import Handover, Job, envelope
-from ._policy import Policy
+from ._settings import Policy
 from ._received import EPOCH
 
 _TYPES = {

@@ -14,7 +14,7 @@ from .._message import require_text
 from ._database import AsyncDatabase, Database
 from ._engine import Engine
 from ._log import log
-from ._policy import Policy
+from ._settings import Policy
 from ._received import DeadLetter, ReceivedMessage
 from ._runtime import Runtime, Tasks, Threads
 from ._source import Feed, NoBroker, Source, Subscription

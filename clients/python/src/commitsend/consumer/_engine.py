@@ -7,7 +7,7 @@ from contextlib import closing
 
 from ._link import NewLink
 from ._maintenance import Maintenance
-from ._policy import Policy
+from ._settings import Policy
 from ._runtime import Runtime
 from ._scheduler import Scheduler
 from ._session import PROBE_SECONDS, Session, Work

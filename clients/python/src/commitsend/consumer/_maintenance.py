@@ -9,7 +9,7 @@ from .._errors import is_setup_error, sqlstate
 from .._sql import Rows
 from ._calls import Call, call
 from ._errors import ConsumerError, describe
-from ._policy import Policy, backoff
+from ._settings import Policy, backoff
 from ._queue import Queue
 from ._runtime import Runtime
 from ._scheduler import Scheduler

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from .._sql import Rows
 from ._calls import Call, call
 from ._job import deferred_job
-from ._policy import Policy
+from ._settings import Policy
 from ._scheduler import Scheduler
 from ._state import State
 

@@ -23,7 +23,7 @@ from .._envelope import (
     to_text,
 )
 from ._job import Handover, Job
-from ._policy import backoff
+from ._settings import backoff
 from ._received import ReceivedMessage, broker_time
 from ._source import CHUNK, POLL_SECONDS, Feed, Subscription
 from ._url import BrokerUrl

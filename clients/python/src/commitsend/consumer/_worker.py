@@ -17,7 +17,7 @@ from ._errors import CommitError, Permanent, RetryAfter, Unavailable, describe
 from ._job import Handover, Job, reference
 from ._log import log
 from ._maintenance import Maintenance
-from ._policy import Policy, backoff
+from ._settings import Policy, backoff
 from ._received import DeadLetter
 from ._runtime import Runtime
 from ._scheduler import Scheduler

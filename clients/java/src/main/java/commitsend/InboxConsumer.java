@@ -299,7 +299,7 @@ public final class InboxConsumer implements AutoCloseable {
               idHeader,
               serializer != null ? serializer : DefaultJson.INSTANCE,
               serializer != null ? serializer : inbox.transactions.eventSerializer(),
-              Meters.of(inbox.consumer, meterRegistry));
+              Metrics.of(inbox.consumer, meterRegistry));
       var consumer = new InboxConsumer(settings, source);
       consumer.start(source);
       return consumer;

@@ -13,7 +13,7 @@ final class Maintenance {
   private static final int PRUNE_BATCH = 10_000;
   private static final Duration STOP_TIMEOUT = Duration.ofSeconds(5);
 
-  final QueueReader queue;
+  final Queue queue;
   private final Session session;
   private final Settings settings;
   private final ConsumerDatabase database;
@@ -30,7 +30,7 @@ final class Maintenance {
             1, settings.daemons("maintenance"), new ThreadPoolExecutor.DiscardPolicy());
     timer.setExecuteExistingDelayedTasksAfterShutdownPolicy(false);
     timer.setRemoveOnCancelPolicy(true);
-    queue = new QueueReader(session, timer);
+    queue = new Queue(session, timer);
   }
 
   /** Waits until the database works and knows of this process, or the consumer stops. */

@@ -9,8 +9,8 @@ final class Session {
   final boolean hasBroker;
   final StopSignal stop = new StopSignal();
   final ConsumerDatabase database;
-  final Processor processor;
-  final Dispatcher dispatcher;
+  final Worker processor;
+  final Scheduler dispatcher;
   private final Maintenance maintenance;
 
   /** The first fetch has returned, or the source knows that it has nothing to read. */
@@ -28,8 +28,8 @@ final class Session {
     this.settings = settings;
     this.hasBroker = hasBroker;
     database = new ConsumerDatabase(settings, stop);
-    processor = new Processor(settings, database);
-    dispatcher = new Dispatcher(settings, processor, stop, this::released);
+    processor = new Worker(settings, database);
+    dispatcher = new Scheduler(settings, processor, stop, this::released);
     maintenance = new Maintenance(this);
   }
 
@@ -97,7 +97,7 @@ final class Session {
         "Kafka deleted %d offsets of %s before they were read. Hint: run `outbox reconcile`, and"
                 .formatted(count, partition)
             + " raise the topic's retention");
-    settings.meters().add(Meters.Count.OFFSETS_LOST, count);
+    settings.meters().add(Metrics.Count.OFFSETS_LOST, count);
     maintenance.reportLoss(count);
   }
 

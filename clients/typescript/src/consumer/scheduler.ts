@@ -1,7 +1,7 @@
-import type { Context } from "./context";
+import type { Context } from "./state";
 import { referenceOf } from "./identity";
 import { isRevoked, type Job } from "./job";
-import { advance } from "./outcomes";
+import { advance } from "./worker";
 import type { Delivery } from "./source";
 import { MAX_DELAY_MS, outageBackoff, sleep } from "./waiting";
 

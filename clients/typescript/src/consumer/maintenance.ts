@@ -1,7 +1,7 @@
-import { type Context, inTime, reason } from "./context";
+import { type Context, inTime, reason } from "./state";
 import type { HeartbeatEvent, Progress } from "./store";
 import { Alarm } from "./waiting";
-import type { Workers } from "./workers";
+import type { Workers } from "./scheduler";
 
 /** Tells the database how this process is doing. @internal */
 export class Reports<Tx> {

@@ -2,7 +2,6 @@ package commitsend;
 
 import io.micrometer.core.instrument.Counter;
 import io.micrometer.core.instrument.MeterRegistry;
-import io.micrometer.core.instrument.Metrics;
 import io.micrometer.core.instrument.Timer;
 import java.time.Duration;
 import java.time.Instant;
@@ -12,7 +11,7 @@ import java.util.Map;
 import java.util.stream.LongStream;
 
 /** A consumer's metrics. Does nothing without Micrometer. */
-class Meters {
+class Metrics {
   enum Count {
     APPLIED,
     DUPLICATES,
@@ -24,17 +23,17 @@ class Meters {
   }
 
   /** {@code registry} is a {@code MeterRegistry}, or null for the global one. */
-  static Meters of(String consumer, Object registry) {
+  static Metrics of(String consumer, Object registry) {
     return Classpath.has("io.micrometer.core.instrument.Metrics")
         ? new Micrometer(consumer, registry)
-        : new Meters();
+        : new Metrics();
   }
 
   void add(Count count, long amount) {}
 
   void recordLag(Instant enqueued) {}
 
-  private static final class Micrometer extends Meters {
+  private static final class Micrometer extends Metrics {
     private static final Duration[] LAG_BUCKETS =
         LongStream.of(10, 50, 100, 500, 1000, 5000, 10_000, 60_000, 300_000, 3_600_000)
             .mapToObj(Duration::ofMillis)
@@ -44,7 +43,7 @@ class Meters {
     private final Timer lag;
 
     Micrometer(String consumer, Object given) {
-      MeterRegistry registry = given == null ? Metrics.globalRegistry : (MeterRegistry) given;
+      MeterRegistry registry = given == null ? io.micrometer.core.instrument.Metrics.globalRegistry : (MeterRegistry) given;
       for (Count count : Count.values()) {
         String name = "outbox.consumer." + count.name().toLowerCase(Locale.ROOT);
         counters.put(count, registry.counter(name, "consumer", consumer));

@@ -1,7 +1,7 @@
 /** Takes jobs one step towards their outcome. */
 import { describe, SetupError } from "../errors";
 import { Attempt, type Result } from "./attempt";
-import { type Context, reason } from "./context";
+import { type Context, reason } from "./state";
 import { referenceOf } from "./identity";
 import type { Failure, Job } from "./job";
 import { forAttempt } from "./message";

@@ -21,14 +21,14 @@ import java.util.concurrent.TimeUnit;
  * <p>Lanes from the broker and from the database wait in two lines, which take turns. So neither
  * kind starves the other, and no batch mixes them.
  */
-final class Dispatcher {
+final class Scheduler {
   private static final long TIMEOUT_CHECK_MILLIS = 100;
 
   /** What the process holds of the database's queue. */
   record Held(int lanes, int jobs, long bytes) {}
 
   interface Listener {
-    /** Runs under the dispatcher's lock. See {@link QueueReader#released}. */
+    /** Runs under the dispatcher's lock. See {@link Queue#released}. */
     void released(List<Job> jobs, boolean laneEnded);
   }
 
@@ -45,7 +45,7 @@ final class Dispatcher {
   }
 
   private final Settings settings;
-  private final Processor processor;
+  private final Worker processor;
   private final StopSignal stop;
   private final Listener listener;
   private final ThreadFactory workers;
@@ -66,7 +66,7 @@ final class Dispatcher {
   private boolean finishedAny;
   private boolean drained;
 
-  Dispatcher(Settings settings, Processor processor, StopSignal stop, Listener listener) {
+  Scheduler(Settings settings, Worker processor, StopSignal stop, Listener listener) {
     this.settings = settings;
     this.processor = processor;
     this.stop = stop;

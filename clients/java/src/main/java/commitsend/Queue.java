@@ -11,7 +11,7 @@ import java.util.concurrent.ScheduledExecutorService;
 import java.util.concurrent.TimeUnit;
 
 /** Fetches jobs from the consumer's queue in the database, on the maintenance thread. */
-final class QueueReader {
+final class Queue {
   private static final int CAPACITY_MIN = 256;
   private static final int CAPACITY_MAX = 4096;
   private static final long BYTES_MAX = 64L << 20;
@@ -44,7 +44,7 @@ final class QueueReader {
 
   private long plannedAt;
 
-  QueueReader(Session session, ScheduledExecutorService timer) {
+  Queue(Session session, ScheduledExecutorService timer) {
     this.session = session;
     this.timer = timer;
     database = session.database;
@@ -212,7 +212,7 @@ final class QueueReader {
 
   /** Returns the number of rows to ask for. */
   private int room() {
-    Dispatcher.Held held = session.dispatcher.held();
+    Scheduler.Held held = session.dispatcher.held();
     if (session.stop.isSet() || held.bytes() > BYTES_MAX) {
       return 0;
     }

@@ -1,6 +1,6 @@
 package commitsend;
 
-import commitsend.Meters.Count;
+import commitsend.Metrics.Count;
 import java.sql.SQLException;
 import java.time.Duration;
 import java.time.Instant;
@@ -8,7 +8,7 @@ import java.util.List;
 import java.util.concurrent.atomic.AtomicLong;
 
 /** Acts on the result of an attempt: it finishes, defers, splits or pauses the attempt's jobs. */
-final class Processor {
+final class Worker {
   private static final String UNTRANSLATABLE_CHARACTER = "22P05";
   private static final Duration DELAY_MAX = Duration.ofSeconds(1_000_000_000);
   private static final long OUTAGE_LOG_NANOS = Duration.ofSeconds(10).toNanos();
@@ -20,7 +20,7 @@ final class Processor {
   /** Whether {@code inbox_start} must precede each attempt. */
   volatile boolean careful;
 
-  Processor(Settings settings, ConsumerDatabase database) {
+  Worker(Settings settings, ConsumerDatabase database) {
     this.settings = settings;
     this.database = database;
   }
