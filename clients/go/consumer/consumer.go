@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"commitsend/internal/compat"
@@ -36,36 +35,6 @@ type Handler[Tx any] func(ctx context.Context, tx Tx, message Message) error
 // are in order. If it fails, the messages are tried again in smaller batches, and only a message
 // that fails alone uses an attempt.
 type BatchHandler[Tx any] func(ctx context.Context, tx Tx, messages []Message) error
-
-type runner struct {
-	Config
-	store     *store.Consumer
-	handler   func(ctx context.Context, nativeTx any, messages []Message) error
-	scheduler *scheduler
-	metrics   metrichook.Recorder
-	hasBroker bool
-	// running ends when shutdown starts.
-	running context.Context
-	// transactions ends when the shutdown timeout has passed.
-	transactions context.Context
-	// fail starts shutdown, and makes Run return the error.
-	fail func(error)
-
-	// attempts is held exclusively by an attempt that must run alone.
-	attempts sync.RWMutex
-	// recovery lets one goroutine probe during an outage, while the others wait.
-	recovery sync.Mutex
-	// careful means that a process has crashed lately, so attempts are recorded before they begin.
-	careful atomic.Bool
-	// lost counts the deleted offsets that no heartbeat has carried yet.
-	lost atomic.Int64
-	// retryTimers counts the timers that will send pollNow.
-	retryTimers atomic.Int32
-	// unavailableLogged is when a handler's outage was last logged.
-	unavailableLogged atomic.Pointer[time.Time]
-	reportNow         signal
-	pollNow           signal
-}
 
 // Run consumes messages until ctx ends, then shuts down gracefully and returns nil. It waits out
 // database and broker outages. It returns an error for invalid configuration, a missing schema or
@@ -119,7 +88,7 @@ func run[Tx any](
 	transactions, abort := context.WithCancel(context.WithoutCancel(ctx))
 	defer abort()
 	failure := make(chan error, 1)
-	r := &runner{
+	s := &state{
 		Config: config,
 		handler: func(ctx context.Context, nativeTx any, messages []Message) error {
 			if !batches {
@@ -144,17 +113,17 @@ func run[Tx any](
 	}
 
 	policy := store.Policy{
-		Name: r.Name, Instance: r.Instance, MaxAttempts: r.MaxAttempts, MaxPending: r.MaxPending,
-		BlockKey: r.OnDead == BlockKey,
+		Name: s.Name, Instance: s.Instance, MaxAttempts: s.MaxAttempts, MaxPending: s.MaxPending,
+		BlockKey: s.OnDead == BlockKey,
 	}
 	open := func() (err error) {
-		r.store, err = store.Open(running, inbox, policy)
+		s.store, err = store.Open(running, inbox, policy)
 		return err
 	}
-	if r.persist(open) {
-		defer r.store.Close()
-		if r.check() && r.persist(r.openQueue) && r.persist(r.announce) {
-			r.consume(from, abort)
+	if s.retryUntilDone(open) {
+		defer s.store.Close()
+		if s.check() && s.retryUntilDone(s.openQueue) && s.retryUntilDone(s.reportStart) {
+			s.consume(from, abort)
 		}
 	}
 	select {
@@ -166,26 +135,26 @@ func run[Tx any](
 }
 
 // consume runs the session and the workers until shutdown is complete.
-func (r *runner) consume(from *Source, abort context.CancelFunc) {
-	defer r.sayStop()
+func (s *state) consume(from *Source, abort context.CancelFunc) {
+	defer s.signOff()
 	session, err := source.Open(from, source.Settings{
-		Consumer: r.Name, IDHeader: r.IDHeader, Logger: r.Logger, MaxPending: r.MaxPending,
-		Submit: r.submit, Check: r.check, Connected: r.Health.setConnected, Lost: r.noteLost,
+		Consumer: s.Name, IDHeader: s.IDHeader, Logger: s.Logger, MaxPending: s.MaxPending,
+		Submit: s.submit, Check: s.check, Connected: s.Health.setConnected, Lost: s.reportLoss,
 	})
 	if err != nil {
-		r.fail(err)
+		s.fail(err)
 		return
 	}
 	var tasks sync.WaitGroup
-	for range r.Workers {
-		compat.Go(&tasks, r.work)
+	for range s.Workers {
+		compat.Go(&tasks, s.work)
 	}
-	compat.Go(&tasks, r.readQueue)
-	compat.Go(&tasks, func() { r.report(session) })
-	if r.InboxRetention > 0 {
-		compat.Go(&tasks, r.pruneInbox)
+	compat.Go(&tasks, s.readQueue)
+	compat.Go(&tasks, func() { s.report(session) })
+	if s.InboxRetention > 0 {
+		compat.Go(&tasks, s.pruneInbox)
 	}
-	session.Fetch(r.running)
+	session.Fetch(s.running)
 
 	finished := make(chan struct{})
 	go func() {
@@ -194,11 +163,11 @@ func (r *runner) consume(from *Source, abort context.CancelFunc) {
 	}()
 	select {
 	case <-finished:
-	case <-time.After(r.ShutdownTimeout):
-		r.Logger.Warn("shutdown timeout exceeded; cancelling the running handlers")
+	case <-time.After(s.ShutdownTimeout):
+		s.Logger.Warn("shutdown timeout exceeded; cancelling the running handlers")
 		abort()
 	}
-	closing, cancel := context.WithTimeout(context.WithoutCancel(r.running), closeTimeout)
+	closing, cancel := context.WithTimeout(context.WithoutCancel(s.running), closeTimeout)
 	defer cancel()
 	session.Close(closing)
 	// Workers get the remaining time to close the connections of cancelled handlers.
@@ -208,43 +177,21 @@ func (r *runner) consume(from *Source, abort context.CancelFunc) {
 	}
 }
 
-func (r *runner) submit(deliveries ...source.Delivery) {
+func (s *state) submit(deliveries ...source.Delivery) {
 	jobs := make([]*job, len(deliveries))
 	for i, d := range deliveries {
-		j := &job{owned: d.Owned, acknowledge: d.Done, positional: d.Positional, limit: r.BatchSize}
+		j := &job{owned: d.Owned, acknowledge: d.Done, positional: d.Positional, limit: s.BatchSize}
 		j.Message, j.Created = d.Message, d.Message.Time
 		if d.Positional {
 			// inbox_identify compares the record's own timestamp.
 			j.Created = d.Timestamp
 		} else {
-			j.Reference = store.Reference(r.Name, d.Message)
+			j.Reference = store.Reference(s.Name, d.Message)
 		}
 		if d.NearLimit {
 			j.deferral = &store.Deferral{}
 		}
 		jobs[i] = j
 	}
-	r.scheduler.submit(jobs)
-}
-
-// signal wakes one goroutine. Signals that it has not received yet count as one.
-type signal chan struct{}
-
-func newSignal() signal { return make(signal, 1) }
-
-func (s signal) send() {
-	select {
-	case s <- struct{}{}:
-	default:
-	}
-}
-
-// wait returns after a signal or the timeout, and returns false if ctx has ended.
-func (s signal) wait(ctx context.Context, timeout time.Duration) bool {
-	select {
-	case <-s:
-	case <-time.After(timeout):
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
+	s.scheduler.submit(jobs)
 }

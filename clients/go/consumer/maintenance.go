@@ -15,72 +15,72 @@ const (
 	pruneInterval        = time.Hour
 )
 
-func (r *runner) announce() error {
-	return r.heartbeat(r.running, "start", nil)
+func (s *state) reportStart() error {
+	return s.heartbeat(s.running, "start", nil)
 }
 
-func (r *runner) report(session source.Session) {
+func (s *state) report(session source.Session) {
 	reported := time.Now()
-	for r.reportNow.wait(r.running, min(r.ReportInterval, maxHeartbeatInterval)) && r.awaitDatabase() {
+	for s.reportNow.wait(s.running, min(s.ReportInterval, maxHeartbeatInterval)) && s.awaitDatabase() {
 		event := "alive"
 		var backlog *store.Backlog
-		if r.Health.fetched.Load() {
-			oldest, progressed := r.scheduler.progress()
+		if s.Health.fetched.Load() {
+			oldest, progressed := s.scheduler.progress()
 			if progressed {
 				event = "progress"
 			}
-			if time.Since(reported) >= r.ReportInterval {
+			if time.Since(reported) >= s.ReportInterval {
 				reported = time.Now()
 				backlog = &store.Backlog{Since: oldest, Messages: session.Waiting()}
 			}
 		}
 		// A heartbeat that shutdown cancelled could still commit, after the event stop.
-		if err := r.heartbeat(r.transactions, event, backlog); err != nil {
-			r.upkeepFailed("cannot report progress", err)
+		if err := s.heartbeat(s.transactions, event, backlog); err != nil {
+			s.maintenanceFailed("cannot report progress", err)
 		}
 	}
 }
 
-// sayStop records the shutdown, so that the next start does not take it for a crash. It also
+// signOff records the shutdown, so that the next start does not take it for a crash. It also
 // releases the lanes.
-func (r *runner) sayStop() {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.running), closeTimeout)
+func (s *state) signOff() {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(s.running), closeTimeout)
 	defer cancel()
-	if err := r.heartbeat(ctx, "stop", nil); err != nil {
-		r.Logger.Warn("cannot report the shutdown", "error", err)
+	if err := s.heartbeat(ctx, "stop", nil); err != nil {
+		s.Logger.Warn("cannot report the shutdown", "error", err)
 		return
 	}
-	r.releaseLanes(ctx)
+	s.releaseLanes(ctx)
 }
 
-func (r *runner) heartbeat(ctx context.Context, event string, backlog *store.Backlog) error {
-	lost := r.lost.Swap(0)
-	careful, err := r.store.Heartbeat(ctx, event, lost, backlog)
+func (s *state) heartbeat(ctx context.Context, event string, backlog *store.Backlog) error {
+	lost := s.lost.Swap(0)
+	careful, err := s.store.Heartbeat(ctx, event, lost, backlog)
 	if err != nil {
-		r.lost.Add(lost)
+		s.lost.Add(lost)
 		return err
 	}
-	r.careful.Store(careful)
+	s.careful.Store(careful)
 	return nil
 }
 
-func (r *runner) noteLost(offsets int64) {
-	r.metrics.Count(metrichook.OffsetsLost, offsets)
-	r.lost.Add(offsets)
-	r.reportNow.send()
+func (s *state) reportLoss(offsets int64) {
+	s.metrics.Count(metrichook.OffsetsLost, offsets)
+	s.lost.Add(offsets)
+	s.reportNow.set()
 }
 
-func (r *runner) pruneInbox() {
-	for r.awaitDatabase() {
-		if err := r.store.Prune(r.running, r.InboxRetention); err != nil {
-			r.upkeepFailed("cannot prune the inbox", err)
+func (s *state) pruneInbox() {
+	for s.awaitDatabase() {
+		if err := s.store.Prune(s.running, s.InboxRetention); err != nil {
+			s.maintenanceFailed("cannot prune the inbox", err)
 		}
-		source.Sleep(r.running, pruneInterval)
+		source.Sleep(s.running, pruneInterval)
 	}
 }
 
-func (r *runner) upkeepFailed(message string, err error) {
-	if r.running.Err() == nil && r.probe(r.running) {
-		r.Logger.Warn(message, "error", err)
+func (s *state) maintenanceFailed(message string, err error) {
+	if s.running.Err() == nil && s.probe(s.running) {
+		s.Logger.Warn(message, "error", err)
 	}
 }

@@ -9,64 +9,64 @@ import (
 )
 
 // probe reports whether the database works.
-func (r *runner) probe(ctx context.Context) bool {
-	_, err := r.store.Probe(ctx)
-	return ctx.Err() == nil && r.observe(err)
+func (s *state) probe(ctx context.Context) bool {
+	_, err := s.store.Probe(ctx)
+	return ctx.Err() == nil && s.observe(err)
 }
 
 // observe records the result of a step that fails only if the database is unavailable or is not
 // set up. It returns whether the step succeeded.
-func (r *runner) observe(err error) bool {
+func (s *state) observe(err error) bool {
 	switch {
 	case err == nil:
-		if r.Health.databaseDown.Swap(false) {
-			r.Logger.Info("database available again")
+		if s.Health.databaseDown.Swap(false) {
+			s.Logger.Info("database available again")
 		}
 	case store.IsMisconfigured(err):
-		r.fail(err)
+		s.fail(err)
 	default:
-		if !r.Health.databaseDown.Swap(true) {
-			r.metrics.Count(metrichook.InboxOutages, 1)
+		if !s.Health.databaseDown.Swap(true) {
+			s.metrics.Count(metrichook.InboxOutages, 1)
 		}
-		r.Logger.Warn("database unavailable", "error", err)
+		s.Logger.Warn("database unavailable", "error", err)
 	}
 	return err == nil
 }
 
-// persist repeats a step until it succeeds. It returns false if shutdown starts first.
-func (r *runner) persist(step func() error) bool {
-	for failures := 1; r.running.Err() == nil; failures++ {
+// retryUntilDone repeats a step until it succeeds. It returns false if shutdown starts first.
+func (s *state) retryUntilDone(step func() error) bool {
+	for failures := 1; s.running.Err() == nil; failures++ {
 		err := step()
-		if err != nil && r.running.Err() != nil {
+		if err != nil && s.running.Err() != nil {
 			break
 		}
-		if r.observe(err) {
+		if s.observe(err) {
 			return true
 		}
-		source.Sleep(r.running, source.OutageBackoff(failures))
+		source.Sleep(s.running, source.OutageBackoff(failures))
 	}
 	return false
 }
 
 // check waits until the consumer can apply messages. It returns false if shutdown starts first.
-func (r *runner) check() bool {
-	return r.persist(func() error {
-		warning, err := r.store.Probe(r.running)
+func (s *state) check() bool {
+	return s.retryUntilDone(func() error {
+		warning, err := s.store.Probe(s.running)
 		if warning != "" {
-			r.Logger.Warn(warning)
+			s.Logger.Warn(warning)
 		}
 		return err
 	})
 }
 
 // awaitDatabase waits out a known outage. It returns false once shutdown has started.
-func (r *runner) awaitDatabase() bool {
-	if r.Health.databaseDown.Load() {
-		r.recovery.Lock()
-		defer r.recovery.Unlock()
-		if r.Health.databaseDown.Load() {
-			r.check()
+func (s *state) awaitDatabase() bool {
+	if s.Health.databaseDown.Load() {
+		s.recovery.Lock()
+		defer s.recovery.Unlock()
+		if s.Health.databaseDown.Load() {
+			s.check()
 		}
 	}
-	return r.running.Err() == nil
+	return s.running.Err() == nil
 }

@@ -9,37 +9,7 @@ import (
 	"time"
 
 	"github.com/google/uuid"
-
-	"commitsend/internal/store"
 )
-
-// job is a message from the broker or from the queue. Only the worker that holds its lane changes it.
-type job struct {
-	store.Record
-	// owned ends when the broker will deliver the message again.
-	owned       context.Context
-	acknowledge func()
-	// positional means that the id must still pass through inbox_identify.
-	positional bool
-	// limit is the size of the largest batch that the job may join.
-	limit int
-	// deferral, if set, is the job's only remaining step.
-	deferral *store.Deferral
-	// suspicion is a failure during which the handler may have committed by itself.
-	suspicion *store.Failure
-	// stalls counts the failures that used no attempt. pause is the wait after the last one.
-	stalls int
-	pause  time.Duration
-	// finished removes the job from its lane. blocks removes the jobs after it too.
-	finished, blocks bool
-}
-
-func (j *job) batchLimit() int {
-	if j.deferral != nil {
-		return 1
-	}
-	return j.limit
-}
 
 // laneKey separates deferred jobs from the broker's. The database keeps the order between them.
 type laneKey struct {
@@ -237,7 +207,7 @@ func (s *scheduler) queueRoom() int {
 
 func (s *scheduler) room() int {
 	switch {
-	case s.deferredBytes >= maxQueuedBytes:
+	case s.deferredBytes >= maxDeferredBytes:
 		return 0
 	case 2*len(s.deferred) <= s.capacity:
 		return s.capacity - len(s.deferred)
@@ -255,7 +225,7 @@ func (s *scheduler) heldLanes() string {
 	return strings.Join(slices.Collect(maps.Keys(s.held)), "")
 }
 
-func (s *scheduler) queuedJobs() int {
+func (s *scheduler) deferredJobs() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.deferred)

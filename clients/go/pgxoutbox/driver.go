@@ -13,9 +13,9 @@ import (
 	"commitsend/internal/store"
 )
 
-// upkeepWait is how long the consumer's own statements wait for the pool before they open a
+// maintenanceWait is how long the consumer's own statements wait for the pool before they open a
 // connection. pgxpool's default size can equal the number of workers.
-const upkeepWait = 2 * time.Second
+const maintenanceWait = 2 * time.Second
 
 var readCommitted = pgx.TxOptions{IsoLevel: pgx.ReadCommitted}
 
@@ -171,8 +171,8 @@ func (d poolDriver) acquire(ctx context.Context, use store.Use) (borrowed, error
 	case store.ForHandler:
 		conn, err := d.pool.Acquire(ctx)
 		return borrowed{Conn: conn}, err
-	case store.ForUpkeep:
-		limited, cancel := context.WithTimeout(ctx, upkeepWait)
+	case store.ForMaintenance:
+		limited, cancel := context.WithTimeout(ctx, maintenanceWait)
 		defer cancel()
 		if conn, err := d.pool.Acquire(limited); !errors.Is(err, context.DeadlineExceeded) {
 			return borrowed{Conn: conn}, err

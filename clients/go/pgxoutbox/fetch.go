@@ -15,7 +15,7 @@ func (d poolDriver) fetch(ctx context.Context, s store.Statement, row func(store
 	if stat := d.pool.Stat(); stat.AcquiredConns() >= stat.MaxConns() || d.spare.Stat().TotalConns() > 0 {
 		from.pool = d.spare
 	}
-	conn, err := from.acquire(ctx, store.ForUpkeep)
+	conn, err := from.acquire(ctx, store.ForMaintenance)
 	if err != nil {
 		return err
 	}

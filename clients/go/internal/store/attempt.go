@@ -5,20 +5,12 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"commitsend"
-)
-
-// The verdicts of inbox_claim.
-const (
-	Apply     = 'a'
-	Duplicate = 'd'
-	Final     = 'f'
-	SetAside  = 's'
-	Waits     = 'w'
 )
 
 // verifyTicketSQL fails with endedText unless its column ticket names this transaction. It replaces
@@ -40,8 +32,8 @@ const (
 
 // Attempt is the open transaction of a claim. Finish or Abandon must end it.
 type Attempt struct {
-	// Verdicts has one letter for each record.
-	Verdicts string
+	// Verdicts has one element for each record.
+	Verdicts []Verdict
 	ticket   uint64
 	tx       Transaction
 	dialect  Dialect
@@ -78,9 +70,9 @@ func (c *Consumer) Claim(
 	if err != nil {
 		return nil, err
 	}
-	verdicts, ticket, _ := strings.Cut(result, " ")
-	a.Verdicts = verdicts
-	if a.ticket, err = strconv.ParseUint(ticket, 10, 64); err != nil || len(verdicts) != len(records) {
+	letters, ticket, _ := strings.Cut(result, " ")
+	a.Verdicts = parseVerdicts(letters)
+	if a.ticket, err = strconv.ParseUint(ticket, 10, 64); err != nil || len(a.Verdicts) != len(records) {
 		a.tx.end(ctx, false)
 		return nil, fmt.Errorf("inbox_claim returned %q for %d messages", result, len(records))
 	}
@@ -95,7 +87,7 @@ func (a *Attempt) Finish(ctx context.Context, cause error) *Failure {
 	defer a.tx.end(ctx, true)
 	var problem error
 	commitVerifies := cause == nil && a.tx.IsIntact != nil && a.tx.IsIntact()
-	if strings.ContainsRune(a.Verdicts, Apply) && !commitVerifies {
+	if slices.Contains(a.Verdicts, Apply) && !commitVerifies {
 		problem = a.tx.Exec(ctx, a.dialect.verifySQL(a.ticket))
 	}
 	if cause == nil && problem == nil {

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	probeTimeout  = 10 * time.Second
-	upkeepTimeout = time.Minute
+	probeTimeout       = 10 * time.Second
+	maintenanceTimeout = time.Minute
 	// A dead letter's topic is indexed, and PostgreSQL limits the size of an index entry.
 	maxTopicBytes = 255
 	// MySQL adds a prefix, and cuts at 4,096 bytes even inside a character.
@@ -36,19 +36,21 @@ type Policy struct {
 // describes them.
 type Consumer struct {
 	Policy
-	// OlderSchema means that inbox_due and inbox_defer stand in for inbox_fetch and inbox_requeue.
-	OlderSchema bool
-	run         string
-	dialect     Dialect
-	driver      Driver
-	claimSQL    string
-	commitSQL   string
+	// HasQueue is false if inbox_due and inbox_defer stand in for inbox_fetch and inbox_requeue.
+	HasQueue  bool
+	run       string
+	dialect   Dialect
+	driver    Driver
+	claimSQL  string
+	commitSQL string
 }
 
 // Open returns a consumer of the inbox, which must be closed. It may connect.
 func Open[Tx any](ctx context.Context, in *Inbox[Tx], policy Policy) (*Consumer, error) {
 	run := uuid.New()
-	c := &Consumer{Policy: policy, run: hex.EncodeToString(run[:]), dialect: in.dialect, driver: in.driver}
+	c := &Consumer{
+		Policy: policy, HasQueue: true, run: hex.EncodeToString(run[:]), dialect: in.dialect, driver: in.driver,
+	}
 	if schema, ok := in.dialect.(Schema); ok {
 		c.claimSQL, c.commitSQL = schema.sql(claimAndKeepSQL), verifyAndCommitSQL
 	}
@@ -78,7 +80,7 @@ func (c *Consumer) Probe(ctx context.Context) (string, error) {
 	check := func(ctx context.Context, q Query) error {
 		return c.call(ctx, q, "inbox_check", []any{c.Name}, &warning)
 	}
-	err := c.transact(ctx, ForUpkeep, probeTimeout, check)
+	err := c.transact(ctx, ForMaintenance, probeTimeout, check)
 	if err != nil {
 		err = c.transact(ctx, ForProbe, probeTimeout, check)
 	}
@@ -122,12 +124,12 @@ type Deferral struct {
 	Postponement *source.Postponement
 }
 
-// The outcomes of inbox_requeue. Only inbox_defer returns Full.
+// The outcomes of inbox_requeue. Only inbox_defer returns OutcomeFull.
 const (
-	Waiting = "waiting"
-	Dead    = "dead"
-	Done    = "done"
-	Full    = "full"
+	OutcomeWaiting = "waiting"
+	OutcomeDead    = "dead"
+	OutcomeDone    = "done"
+	OutcomeFull    = "full"
 )
 
 // Deferred is the result of [Consumer.Defer].
@@ -167,7 +169,7 @@ func (c *Consumer) Defer(ctx context.Context, r *Record, d Deferral) (Deferred, 
 		retry = ceilMillis(d.Retry)
 	}
 	function, variant := "inbox_requeue", any(d.Postponement == nil)
-	if c.OlderSchema {
+	if !c.HasQueue {
 		function, variant = "inbox_defer", c.MaxPending
 	}
 	args := []any{
@@ -234,7 +236,7 @@ func (c *Consumer) call(ctx context.Context, q Query, function string, args []an
 }
 
 func (c *Consumer) write(ctx context.Context, run func(context.Context, Query) error) error {
-	return c.transact(ctx, ForUpkeep, upkeepTimeout, run)
+	return c.transact(ctx, ForMaintenance, maintenanceTimeout, run)
 }
 
 func (c *Consumer) transact(

@@ -43,8 +43,8 @@ type Use int
 const (
 	// ForHandler waits for a connection of the pool.
 	ForHandler Use = iota
-	// ForUpkeep should succeed even while handlers occupy the pool.
-	ForUpkeep
+	// ForMaintenance should succeed even while handlers occupy the pool.
+	ForMaintenance
 	// ForProbe must not fail because a pooled connection is stale.
 	ForProbe
 )

@@ -8,11 +8,11 @@ import (
 	"github.com/google/uuid"
 )
 
-// OpenQueue sets OlderSchema. missing is the server's error if inbox_fetch or the privilege to call
+// OpenQueue sets HasQueue. missing is the server's error if inbox_fetch or the privilege to call
 // it is missing, and err is any other error.
 func (c *Consumer) OpenQueue(ctx context.Context) (missing, err error) {
 	_, err = c.read(ctx, "inbox_fetch", c.Name, c.run, "", 0)
-	if c.OlderSchema = IsMisconfigured(err); c.OlderSchema {
+	if c.HasQueue = !IsMisconfigured(err); !c.HasQueue {
 		return err, nil
 	}
 	return nil, err
@@ -32,7 +32,7 @@ func (c *Consumer) Due(ctx context.Context) ([]Record, error) {
 }
 
 func (c *Consumer) read(ctx context.Context, function string, args ...any) ([]Record, error) {
-	ctx, cancel := context.WithTimeout(ctx, upkeepTimeout)
+	ctx, cancel := context.WithTimeout(ctx, maintenanceTimeout)
 	defer cancel()
 	var records []Record
 	add := func(rows Rows) error {
@@ -44,7 +44,7 @@ func (c *Consumer) read(ctx context.Context, function string, args ...any) ([]Re
 	if c.driver.Fetch != nil && function == "inbox_fetch" {
 		err = c.driver.Fetch(ctx, s, add)
 	} else {
-		err = c.commit(ctx, ForUpkeep, func(ctx context.Context, q Query) error {
+		err = c.commit(ctx, ForMaintenance, func(ctx context.Context, q Query) error {
 			return q.each(ctx, s.SQL, s.Args, add)
 		})
 	}

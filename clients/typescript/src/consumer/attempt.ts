@@ -16,6 +16,7 @@ import type { Failure, Job } from "./job";
 import { forAttempt } from "./message";
 import type { Settings } from "./options";
 import { firstText, type Store } from "./store";
+import { parseVerdicts, Verdict } from "./verdict";
 import { MAX_DELAY_MS, TIMED_OUT, within } from "./waiting";
 
 /** After a timeout, a connection that is silent for this long is running a statement. */
@@ -28,8 +29,8 @@ const TIMEOUT_MARGIN_MS = 60_000;
 const MAX_POSTPONEMENT_MS = 1e12;
 
 export interface Result {
-  /** One letter of `inbox_claim` for each job. */
-  verdicts: string;
+  /** One verdict of `inbox_claim` for each job. */
+  verdicts: Verdict[];
   failure?: Failure;
   /** Whether the handler is known to have committed or rolled back. */
   ended?: boolean;
@@ -37,7 +38,7 @@ export interface Result {
 
 export class Attempt<Tx> implements Plan<Tx> {
   readonly first: Statement;
-  private verdicts = "";
+  private verdicts: Verdict[] = [];
   private ticket = "";
   private connectionId = 0;
   private stage: "claim" | "handler" | "commit" = "claim";
@@ -76,9 +77,11 @@ export class Attempt<Tx> implements Plan<Tx> {
 
   async work(tx: Tx, rows: unknown[]): Promise<Statement | undefined> {
     const { settings, store } = this;
-    [this.verdicts = "", this.ticket = ""] = firstText(rows).split(" ");
+    const [letters = "", ticket = ""] = firstText(rows).split(" ");
+    this.verdicts = parseVerdicts(letters);
+    this.ticket = ticket;
     const messages = this.jobs
-      .filter((_, n) => this.verdicts[n] === "a")
+      .filter((_, n) => this.verdicts[n] === Verdict.Apply)
       .map(({ message, attempts }) => forAttempt(message, (attempts ?? 0) + 1));
     if (messages.length === 0) return undefined;
     if (store.isMySql) {

@@ -1,15 +1,14 @@
 import { describe, SetupError } from "../errors";
-import { Context, reason } from "./state";
 import { type Health, Status } from "./health";
+import { Maintenance } from "./maintenance";
 import type { TypedMessage } from "./message";
 import { type BatchConsumerOptions, type ConsumerOptions, settingsOf } from "./options";
 import { Queue } from "./queue";
-import { Reports } from "./maintenance";
+import { Scheduler } from "./scheduler";
 import type { Reader, Source } from "./source";
+import { State } from "./state";
 import { controller, outageBackoff, sleep, within } from "./waiting";
-import { Workers } from "./scheduler";
 
-const PRUNE_INTERVAL_MS = 3_600_000;
 /** How long a shutdown waits for the last acknowledgements and report, and to leave the group. */
 const DISCONNECT_TIMEOUT_MS = 5000;
 
@@ -37,11 +36,11 @@ async function run<Tx>(
 ): Promise<void> {
   const settings = settingsOf(options);
   if (settings.signal?.aborted) return;
-  const context = new Context(settings, status);
-  const { stopping } = context;
+  const state = new State(settings, status);
+  const { stopping } = state;
   const drained = controller();
-  const workers = new Workers(context, () => reader.onRoom?.());
-  const reports = new Reports(context, workers);
+  const scheduler = new Scheduler(state, () => reader.onRoom?.());
+  const maintenance = new Maintenance(state, scheduler);
   const reader: Reader = {
     consumer: settings.name,
     idHeader: settings.idHeader,
@@ -49,55 +48,50 @@ async function run<Tx>(
     logger: settings.logger,
     stopping,
     drained: drained.signal,
-    hasRoom: () => workers.hasRoom(),
-    submit: (delivery) => workers.submit(delivery),
-    lost: (count) => reports.addLost(count),
+    hasRoom: () => scheduler.hasRoom(),
+    submit: (delivery) => scheduler.submit(delivery),
+    lost: (count) => maintenance.reportLoss(count),
     fetched(lag) {
-      if (!status.fetched) reports.hurry();
+      if (!status.fetched) maintenance.reportSoon();
       Object.assign(status, { fetched: true, lag, brokerUnavailableSince: undefined });
     },
   };
   const { source } = settings;
-  const queue = new Queue(context, workers, () => {
+  const queue = new Queue(state, scheduler, () => {
     if (source === undefined) reader.fetched();
   });
   if (source === undefined) settings.logger.info?.("has no broker, and reads only its queue");
-  const started = untilReady(context, async () => (await queue.open()) && reports.start());
-  const launch = (loop: () => Promise<void>): Promise<void> =>
-    started.then(loop).catch(context.fail);
-  const reporting = launch(() => reports.keepReporting());
-  const polling = launch(() => keepPolling(context, workers, queue));
-  const loops = [launch(() => keepPruning(context))];
-  if (source) loops.push(launch(() => keepReading(context, source, reader)));
+  const started = untilReady(state, async () => (await queue.open()) && maintenance.start());
+  const launch = (loop: () => Promise<void>): Promise<void> => started.then(loop).catch(state.fail);
+  const reporting = launch(() => maintenance.keepReporting());
+  const polling = launch(() => keepPolling(state, scheduler, queue));
+  const loops = [launch(() => maintenance.keepPruning())];
+  if (source) loops.push(launch(() => keepReading(state, source, reader)));
 
   await sleep(Infinity, stopping, settings.signal ?? stopping);
-  context.stop();
-  await within(settings.shutdownTimeoutMs, workers.drain());
+  state.stop();
+  await within(settings.shutdownTimeoutMs, scheduler.drain());
   drained.abort();
   // A report or fetch that is still on its way must not follow the last one.
-  const last = [reporting.then(() => reports.stop()), polling.then(() => queue.close())];
+  const last = [reporting.then(() => maintenance.stop()), polling.then(() => queue.close())];
   await within(DISCONNECT_TIMEOUT_MS, Promise.all([...loops, ...last]));
-  if (context.errors.length > 0) throw context.errors[0];
+  if (state.errors.length > 0) throw state.errors[0];
 }
 
 /** Waits until the database works and `also` succeeds, or until the shutdown. */
-async function untilReady<Tx>(context: Context<Tx>, also?: () => Promise<boolean>): Promise<void> {
-  for (let failures = 1; !context.stopping.aborted; failures++) {
-    if ((await context.probe()) && (also === undefined || (await also()))) return;
-    await sleep(outageBackoff(failures), context.stopping);
+async function untilReady<Tx>(state: State<Tx>, also?: () => Promise<boolean>): Promise<void> {
+  for (let failures = 1; !state.stopping.aborted; failures++) {
+    if ((await state.probe()) && (also === undefined || (await also()))) return;
+    await sleep(outageBackoff(failures), state.stopping);
   }
 }
 
-async function keepReading<Tx>(
-  context: Context<Tx>,
-  source: Source,
-  reader: Reader,
-): Promise<void> {
+async function keepReading<Tx>(state: State<Tx>, source: Source, reader: Reader): Promise<void> {
   const {
     settings: { logger },
     status,
     stopping,
-  } = context;
+  } = state;
   let failures = 0;
   while (!stopping.aborted) {
     try {
@@ -109,37 +103,25 @@ async function keepReading<Tx>(
       status.brokerUnavailableSince ??= new Date();
       logger.warn(`cannot read from ${source.broker}: ${describe(error)}`);
       await sleep(outageBackoff(failures), stopping);
-      await untilReady(context);
+      await untilReady(state);
     }
   }
 }
 
 /** Hands the queue's messages to the workers, and restarts the workers after an outage. */
 async function keepPolling<Tx>(
-  context: Context<Tx>,
-  workers: Workers<Tx>,
+  state: State<Tx>,
+  scheduler: Scheduler<Tx>,
   queue: Queue<Tx>,
 ): Promise<void> {
-  const { status, stopping } = context;
+  const { status, stopping } = state;
   while (!stopping.aborted) {
     if (!status.databaseAvailable) {
-      await untilReady(context);
+      await untilReady(state);
       continue;
     }
-    workers.dispatch();
+    scheduler.dispatch();
     const pause = await queue.read();
-    if (pause > 0) await context.poll.wait(pause, stopping);
-  }
-}
-
-async function keepPruning<Tx>({ settings, stopping, store }: Context<Tx>): Promise<void> {
-  const { inboxRetentionMs } = settings;
-  while (inboxRetentionMs !== undefined && !stopping.aborted) {
-    try {
-      if (await store.prune(inboxRetentionMs)) continue;
-    } catch (error) {
-      settings.logger.warn(`cannot prune the inbox: ${reason(error)}`);
-    }
-    await sleep(PRUNE_INTERVAL_MS, stopping);
+    if (pause > 0) await state.poll.wait(pause, stopping);
   }
 }

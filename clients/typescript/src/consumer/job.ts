@@ -1,7 +1,7 @@
 import type { Received } from "./message";
 import type { Delivery } from "./source";
 
-/** What `inbox_requeue` is told about a failed attempt. */
+/** A failed attempt, as `inbox_requeue` receives it. */
 export interface Failure {
   readonly error: string;
   readonly permanent: boolean;
@@ -30,13 +30,13 @@ export interface Job {
   /** Set once only `inbox_requeue` remains to be called. */
   deferral?: Failure | "without error";
   /** An earlier attempt whose handler may have committed by itself. */
-  suspected?: Failure;
+  suspectedCommit?: Failure;
   /** How often the database could not take it. This sets the backoff, and uses no attempt. */
-  setbacks: number;
+  pauses: number;
   /** Replaces the next backoff, for a postponed message that an older schema cannot take. */
   pauseMs?: number | undefined;
   /** `skipped` is for a message from the queue that is still there. */
-  state: "open" | "finished" | "skipped";
+  status: "open" | "finished" | "skipped";
 }
 
 export function isRevoked({ delivery }: Job): boolean {

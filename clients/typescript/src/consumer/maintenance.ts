@@ -1,25 +1,27 @@
-import { type Context, inTime, reason } from "./state";
+import type { Scheduler } from "./scheduler";
+import { type State, inTime, reason } from "./state";
 import type { HeartbeatEvent, Progress } from "./store";
-import { Alarm } from "./waiting";
-import type { Workers } from "./scheduler";
+import { Signal, sleep } from "./waiting";
 
-/** Tells the database how this process is doing. @internal */
-export class Reports<Tx> {
-  private readonly alarm = new Alarm();
+const PRUNE_INTERVAL_MS = 3_600_000;
+
+/** Sends this process's heartbeats and progress reports, and prunes the inbox. @internal */
+export class Maintenance<Tx> {
+  private readonly signal = new Signal();
   private started = false;
   /** Deleted records that no heartbeat has carried yet. */
   private lost = 0;
   private finished = 0;
 
   constructor(
-    private readonly context: Context<Tx>,
-    private readonly workers: Workers<Tx>,
+    private readonly state: State<Tx>,
+    private readonly scheduler: Scheduler<Tx>,
   ) {}
 
-  addLost(count: number): void {
-    this.context.metrics.count("offsets_lost", count);
+  reportLoss(count: number): void {
+    this.state.metrics.count("offsets_lost", count);
     this.lost += count;
-    this.alarm.ring();
+    this.signal.set();
   }
 
   /** Returns whether the start is recorded. */
@@ -28,18 +30,31 @@ export class Reports<Tx> {
   }
 
   async keepReporting(): Promise<void> {
-    const { settings, status, stopping } = this.context;
+    const { settings, status, stopping } = this.state;
     while (!stopping.aborted) {
-      const { finished } = this.workers;
-      const progressed = status.fetched && (finished > this.finished || this.workers.isIdle());
+      const { finished } = this.scheduler;
+      const progressed = status.fetched && (finished > this.finished || this.scheduler.isIdle());
       if (await this.send(progressed ? "progress" : "alive")) this.finished = finished;
-      await this.alarm.wait(settings.reportIntervalMs, stopping);
+      await this.signal.wait(settings.reportIntervalMs, stopping);
+    }
+  }
+
+  async keepPruning(): Promise<void> {
+    const { settings, stopping, store } = this.state;
+    const { inboxRetentionMs } = settings;
+    while (inboxRetentionMs !== undefined && !stopping.aborted) {
+      try {
+        if (await store.prune(inboxRetentionMs)) continue;
+      } catch (error) {
+        settings.logger.warn(`cannot prune the inbox: ${reason(error)}`);
+      }
+      await sleep(PRUNE_INTERVAL_MS, stopping);
     }
   }
 
   /** Makes the next report at once. */
-  hurry(): void {
-    this.alarm.ring();
+  reportSoon(): void {
+    this.signal.set();
   }
 
   async stop(): Promise<void> {
@@ -47,7 +62,7 @@ export class Reports<Tx> {
   }
 
   private async send(event: HeartbeatEvent): Promise<boolean> {
-    const { settings, status, store } = this.context;
+    const { settings, status, store } = this.state;
     const { lost } = this;
     try {
       status.careful = await inTime(store.report(event, lost, this.progress()));
@@ -61,8 +76,8 @@ export class Reports<Tx> {
 
   /** A process that has not fetched cannot know that nothing waits. */
   private progress(): Progress | undefined {
-    const { fetched, brokerUnavailableSince, lag } = this.context.status;
+    const { fetched, brokerUnavailableSince, lag } = this.state.status;
     if (!fetched) return undefined;
-    return { waitsSince: this.workers.oldest() ?? brokerUnavailableSince, waiting: lag?.() };
+    return { waitsSince: this.scheduler.oldest() ?? brokerUnavailableSince, waiting: lag?.() };
   }
 }

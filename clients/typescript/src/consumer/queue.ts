@@ -1,7 +1,7 @@
 /** Reads the consumer's queue in the database. */
 import { rootMessage, SetupError } from "../errors";
-import { type Context, inTime, reason } from "./state";
-import type { Workers } from "./scheduler";
+import type { Scheduler } from "./scheduler";
+import { type State, inTime, reason } from "./state";
 
 /** The longest time between two fetches, which also renew and release the leases of lanes. */
 const RENEW_MS = 1000;
@@ -21,15 +21,15 @@ export class Queue<Tx> {
   private mayHoldLeases = false;
 
   constructor(
-    private readonly context: Context<Tx>,
-    private readonly workers: Workers<Tx>,
+    private readonly state: State<Tx>,
+    private readonly scheduler: Scheduler<Tx>,
     private readonly onFetched: () => void,
   ) {}
 
   /** Finds out whether the schema has `inbox_fetch`. Returns false if the database failed. */
   async open(): Promise<boolean> {
-    const { settings, store } = this.context;
-    if (store.olderSchema) return true;
+    const { settings, store } = this.state;
+    if (!store.hasQueue) return true;
     try {
       await inTime(store.fetch("", 0));
       return true;
@@ -45,29 +45,30 @@ export class Queue<Tx> {
         throw new SetupError(text, { cause: error.cause });
       }
       settings.logger.warn(`${problem}. Failing messages can slow down the others. ${hint}`);
-      return (store.olderSchema = true);
+      store.hasQueue = false;
+      return true;
     }
   }
 
   /** Hands messages to the workers, if they have room. Returns the time until the next call. */
   async read(): Promise<number> {
-    const { context, workers } = this;
-    const { settings, store } = context;
+    const { state, scheduler } = this;
+    const { settings, store } = state;
     try {
-      if (!store.olderSchema) return await this.fetch();
-      if (workers.queuedJobs < Math.max(settings.maxPending, DUE_ROWS)) {
-        workers.submitQueued(await inTime(store.due()));
+      if (store.hasQueue) return await this.fetch();
+      if (scheduler.deferredJobs < Math.max(settings.maxPending, DUE_ROWS)) {
+        scheduler.submitDeferred(await inTime(store.due()));
       }
     } catch (error) {
       if (error instanceof SetupError) throw error;
-      if (await context.probe()) settings.logger.warn(`cannot read the queue: ${reason(error)}`);
+      if (await state.probe()) settings.logger.warn(`cannot read the queue: ${reason(error)}`);
     }
     return RENEW_MS;
   }
 
   /** Lets other processes take this one's lanes at once. */
   async close(): Promise<void> {
-    const { settings, store } = this.context;
+    const { settings, store } = this.state;
     try {
       if (this.mayHoldLeases) await store.fetch("", 0);
     } catch (error) {
@@ -76,12 +77,12 @@ export class Queue<Tx> {
   }
 
   private async fetch(): Promise<number> {
-    const { context, workers } = this;
-    const room = workers.queueRoom();
+    const { state, scheduler } = this;
+    const room = scheduler.queueRoom();
     if (room > 0 || performance.now() - this.fetchedAt >= RENEW_MS) {
       this.mayHoldLeases = true;
-      const jobs = await inTime(context.store.fetch(workers.heldLanes(), room));
-      workers.submitQueued(jobs);
+      const jobs = await inTime(state.store.fetch(scheduler.heldLanes(), room));
+      scheduler.submitDeferred(jobs);
       this.fetchedAt = performance.now();
       if (jobs.length > 0) this.rowsAt = this.fetchedAt;
       if (room > 0) this.eager = jobs.length * 4 >= room;
@@ -90,9 +91,9 @@ export class Queue<Tx> {
     const now = performance.now();
     const untilRenewal = Math.max(this.fetchedAt + RENEW_MS - now, 1);
     // The workers end the wait when they have room again.
-    if (workers.queueRoom() === 0) return untilRenewal;
+    if (scheduler.queueRoom() === 0) return untilRenewal;
     if (this.eager) return 0;
-    if (context.settings.source) return untilRenewal;
+    if (state.settings.source) return untilRenewal;
     const pause = (now - this.rowsAt) / PAUSES_PER_IDLE_TIME;
     return Math.min(Math.max(pause, MIN_PAUSE_MS), MAX_PAUSE_MS);
   }

@@ -1,9 +1,9 @@
-import type { Context } from "./state";
 import { referenceOf } from "./identity";
 import { isRevoked, type Job } from "./job";
-import { advance } from "./worker";
 import type { Delivery } from "./source";
+import type { State } from "./state";
 import { MAX_DELAY_MS, outageBackoff, sleep } from "./waiting";
+import { advance } from "./worker";
 
 const MAX_PENDING_BYTES = 64 * 1024 * 1024;
 /** The limits for the number of jobs from the queue in memory. */
@@ -14,7 +14,7 @@ const MAX_CAPACITY = 4096;
 interface Lane {
   readonly name: string;
   /** Whether its jobs come from the queue. The database keeps their order with the broker's. */
-  readonly queued: boolean;
+  readonly deferred: boolean;
   readonly jobs: Job[];
 }
 
@@ -26,12 +26,12 @@ type Share = [lane: Lane, jobs: Job[]];
  * once. A lane that waits for a backoff holds no worker.
  * @internal
  */
-export class Workers<Tx> {
+export class Scheduler<Tx> {
   /** How many jobs have finished. */
   finished = 0;
   /** How many jobs from the queue are in memory. */
-  queuedJobs = 0;
-  private queuedBytes = 0;
+  deferredJobs = 0;
+  private deferredBytes = 0;
   private readonly capacity: number;
   /** Each lane is ready, running, or waiting for a backoff. */
   private readonly brokerLanes = new Map<string, Lane>();
@@ -44,25 +44,25 @@ export class Workers<Tx> {
   private pendingBytes = 0;
 
   constructor(
-    private readonly context: Context<Tx>,
+    private readonly state: State<Tx>,
     private readonly onRoom: () => void,
   ) {
-    const { workers, batchSize } = context.settings;
+    const { workers, batchSize } = state.settings;
     const twoRounds = batchSize > 1 ? 2 * workers * batchSize : 0;
     this.capacity = Math.min(Math.max(twoRounds, MIN_CAPACITY), MAX_CAPACITY);
   }
 
   hasRoom(): boolean {
-    return this.pending < this.context.settings.maxPending && this.pendingBytes < MAX_PENDING_BYTES;
+    return this.pending < this.state.settings.maxPending && this.pendingBytes < MAX_PENDING_BYTES;
   }
 
   /** Returns how many messages to ask the queue for. */
   queueRoom(): number {
-    const { capacity, queuedJobs } = this;
-    if (this.queuedBytes >= MAX_PENDING_BYTES) return 0;
-    if (queuedJobs * 2 <= capacity) return capacity - queuedJobs;
+    const { capacity, deferredJobs } = this;
+    if (this.deferredBytes >= MAX_PENDING_BYTES) return 0;
+    if (deferredJobs * 2 <= capacity) return capacity - deferredJobs;
     // A few slow keys must not keep the other keys from the idle workers.
-    return this.queueLanes.size < this.context.settings.workers ? capacity / 2 : 0;
+    return this.queueLanes.size < this.state.settings.workers ? capacity / 2 : 0;
   }
 
   /** Returns the digits of the queue's lanes that are in memory. */
@@ -76,7 +76,7 @@ export class Workers<Tx> {
 
   submit(delivery: Delivery): void {
     const { message, partition, offset, positionTime } = delivery;
-    const { name, batchSize } = this.context.settings;
+    const { name, batchSize } = this.state.settings;
     const reference = referenceOf(name, message);
     const job: Job = {
       message,
@@ -88,8 +88,8 @@ export class Workers<Tx> {
       alone: false,
       positionTime,
       limit: batchSize,
-      setbacks: 0,
-      state: "open",
+      pauses: 0,
+      status: "open",
     };
     if (delivery.mustLeave) job.deferral = "without error";
     this.pending++;
@@ -98,12 +98,12 @@ export class Workers<Tx> {
   }
 
   /** Drops the jobs that are in memory already, which `inbox_due` returns again. */
-  submitQueued(jobs: Job[]): void {
+  submitDeferred(jobs: Job[]): void {
     const isNew = (job: Job): boolean =>
       !this.queueLanes.get(laneOf(job))?.jobs.some(({ reference }) => reference === job.reference);
     for (const job of jobs.filter(isNew)) {
-      this.queuedJobs++;
-      this.queuedBytes += job.message.payload.length;
+      this.deferredJobs++;
+      this.deferredBytes += job.message.payload.length;
       this.add(job);
     }
   }
@@ -124,7 +124,7 @@ export class Workers<Tx> {
 
   /** Starts as many transactions as may run. */
   dispatch(): void {
-    const { settings, status, stopping } = this.context;
+    const { settings, status, stopping } = this.state;
     while (
       this.running.size < settings.workers &&
       !this.exclusive &&
@@ -139,7 +139,7 @@ export class Workers<Tx> {
       if (shares.length === 0) continue;
       this.exclusive = alone;
       const work = this.run(shares)
-        .catch(this.context.fail)
+        .catch(this.state.fail)
         .then(() => {
           this.running.delete(work);
           this.exclusive = false;
@@ -150,14 +150,14 @@ export class Workers<Tx> {
   }
 
   private add(job: Job): void {
-    const [name, queued] = [laneOf(job), job.delivery === undefined];
-    const lanes = queued ? this.queueLanes : this.brokerLanes;
+    const [name, deferred] = [laneOf(job), job.delivery === undefined];
+    const lanes = deferred ? this.queueLanes : this.brokerLanes;
     const lane = lanes.get(name);
     if (lane) {
       lane.jobs.push(job);
       return;
     }
-    const created = { name, queued, jobs: [job] };
+    const created = { name, deferred, jobs: [job] };
     lanes.set(name, created);
     this.ready.push(created);
     if (this.scheduled) return;
@@ -172,11 +172,11 @@ export class Workers<Tx> {
   /** Takes one batch from the ready lanes. Its jobs have one origin. */
   private take(): Share[] {
     const shares: Share[] = [];
-    const queued = this.ready[0]?.queued;
+    const deferred = this.ready[0]?.deferred;
     let size = 0;
     let limit = Infinity;
     for (let lane = this.ready[0]; lane && size < limit; lane = this.ready[0]) {
-      if (lane.queued !== queued) break;
+      if (lane.deferred !== deferred) break;
       if (isRevoked(lane.jobs[0] as Job)) {
         this.ready.shift();
         this.release(lane, lane.jobs.length, isRevoked);
@@ -201,27 +201,27 @@ export class Workers<Tx> {
 
   private async run(shares: Share[]): Promise<void> {
     const all = shares.flatMap(([, jobs]) => jobs);
-    const mayContinue = await advance(this.context, all);
+    const mayContinue = await advance(this.state, all);
     const delay = mayContinue ? 0 : pauseOf(all);
-    const { settings, poll } = this.context;
+    const { settings, poll } = this.state;
     const wasFull = this.queueRoom() === 0;
     for (const [lane, jobs] of shares) {
       this.finished += jobs.length - jobs.filter(isOpen).length;
       // The later messages of a lane in the database cannot run before one that waits.
-      const waits = jobs.some(({ state }) => state === "skipped");
+      const waits = jobs.some(({ status }) => status === "skipped");
       if (waits) this.release(lane, lane.jobs.length, () => true);
       else this.release(lane, jobs.length, (job) => !isOpen(job));
       // More of its messages may wait. A consumer without a broker polls often enough.
-      if (lane.queued && !waits && lane.jobs.length === 0 && settings.source) poll.ring();
+      if (lane.deferred && !waits && lane.jobs.length === 0 && settings.source) poll.set();
       if (delay === 0 || lane.jobs.length === 0) this.resume(lane);
       else void this.pause(lane, delay);
     }
-    if (wasFull && this.queueRoom() > 0) poll.ring();
+    if (wasFull && this.queueRoom() > 0) poll.set();
   }
 
   /** The key's messages from a new assignment must not wait for a revoked one. */
   private async pause(lane: Lane, ms: number): Promise<void> {
-    const { stopping } = this.context;
+    const { stopping } = this.state;
     await sleep(Math.min(ms, MAX_DELAY_MS), stopping, lane.jobs[0]?.delivery?.revoked ?? stopping);
     this.resume(lane);
     this.dispatch();
@@ -234,8 +234,8 @@ export class Workers<Tx> {
       const job = jobs.shift() as Job;
       if (!over(job)) kept.push(job);
       else if (!job.delivery) {
-        this.queuedJobs--;
-        this.queuedBytes -= job.message.payload.length;
+        this.deferredJobs--;
+        this.deferredBytes -= job.message.payload.length;
       } else {
         this.pending--;
         this.pendingBytes -= job.message.payload.length;
@@ -243,12 +243,12 @@ export class Workers<Tx> {
     }
     for (const job of kept.reverse()) jobs.unshift(job);
     // Waking the source for each message would cost more than it gains.
-    if (this.pending <= this.context.settings.maxPending * 0.9 && this.hasRoom()) this.onRoom();
+    if (this.pending <= this.state.settings.maxPending * 0.9 && this.hasRoom()) this.onRoom();
   }
 
   private resume(lane: Lane): void {
     if (lane.jobs.length > 0) this.ready.push(lane);
-    else (lane.queued ? this.queueLanes : this.brokerLanes).delete(lane.name);
+    else (lane.deferred ? this.queueLanes : this.brokerLanes).delete(lane.name);
   }
 }
 
@@ -263,9 +263,9 @@ function pauseOf(jobs: Job[]): number {
   if (first === undefined) return 0;
   const chosen = open.find(({ pauseMs }) => pauseMs !== undefined)?.pauseMs;
   for (const job of open) job.pauseMs = undefined;
-  return chosen ?? outageBackoff(++first.setbacks);
+  return chosen ?? outageBackoff(++first.pauses);
 }
 
-function isOpen({ state }: Job): boolean {
-  return state === "open";
+function isOpen({ status }: Job): boolean {
+  return status === "open";
 }

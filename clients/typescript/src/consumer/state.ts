@@ -3,7 +3,7 @@ import type { Status } from "./health";
 import { Metrics } from "./metrics";
 import type { Settings } from "./options";
 import { Store } from "./store";
-import { Alarm, controller, MAX_DELAY_MS, TIMED_OUT, within } from "./waiting";
+import { Signal, controller, MAX_DELAY_MS, TIMED_OUT, within } from "./waiting";
 
 const DATABASE_TIMEOUT_MS = 10_000;
 const UNAVAILABLE_LOG_INTERVAL_MS = 10_000;
@@ -11,11 +11,11 @@ const UNAVAILABLE_LOG_INTERVAL_MS = 10_000;
 const MAX_RETRY_TIMERS = 1000;
 
 /** What the parts of one running consumer share. @internal */
-export class Context<Tx> {
+export class State<Tx> {
   readonly store: Store<Tx>;
   readonly metrics: Metrics;
   /** Wakes the loop that reads the queue and waits for the end of an outage. */
-  readonly poll = new Alarm();
+  readonly poll = new Signal();
   /** The errors that have ended the consumer. */
   readonly errors: unknown[] = [];
   private readonly stopper = controller();
@@ -47,7 +47,7 @@ export class Context<Tx> {
     this.retryTimers++;
     setTimeout(() => {
       this.retryTimers--;
-      this.poll.ring();
+      this.poll.set();
     }, ms).unref();
   }
 

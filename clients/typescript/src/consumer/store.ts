@@ -34,8 +34,8 @@ export interface Deferred {
 
 export class Store<Tx> {
   readonly isMySql: boolean;
-  /** Whether `inbox_due` and `inbox_defer` stand in for `inbox_fetch` and `inbox_requeue`. */
-  olderSchema = false;
+  /** If false, `inbox_due` and `inbox_defer` stand in for `inbox_fetch` and `inbox_requeue`. */
+  hasQueue = true;
   private readonly run = randomUUID().replaceAll("-", "");
   private readonly schema: string;
 
@@ -106,7 +106,7 @@ export class Store<Tx> {
     const { message } = job;
     const pairs = Object.entries(message.headers).map((header) => header.map(storable));
     const statement = this.call(
-      this.olderSchema ? "inbox_defer" : "inbox_requeue",
+      this.hasQueue ? "inbox_requeue" : "inbox_defer",
       [
         ["text", job.reference],
         ["text", storable(message.topic)],
@@ -123,9 +123,9 @@ export class Store<Tx> {
         ["bigint", retryMs],
         ["text", failure?.ticket ?? null],
         ["integer", this.settings.maxAttempts],
-        this.olderSchema
-          ? ["integer", this.settings.maxPending]
-          : ["boolean", failure?.postponement === undefined],
+        this.hasQueue
+          ? ["boolean", failure?.postponement === undefined]
+          : ["integer", this.settings.maxPending],
         ["boolean", this.settings.onDead === "block_key"],
       ],
       "outcome, attempts::text, error",
@@ -220,8 +220,8 @@ export class Store<Tx> {
       alone,
       positionTime: undefined,
       limit: attempts === 0 && !alone ? batchSize : 1,
-      setbacks: 0,
-      state: "open",
+      pauses: 0,
+      status: "open",
     };
     if (envelope === undefined) {
       const error = "the envelope of the deferred message cannot be read";

@@ -41,17 +41,17 @@ export function within<T>(
 }
 
 /** Lets a loop sleep until its next round or until it is needed. */
-export class Alarm {
-  private rung = new AbortController();
+export class Signal {
+  private current = new AbortController();
 
   /** Ends the current wait, or else the next one. */
-  ring(): void {
-    this.rung.abort();
+  set(): void {
+    this.current.abort();
   }
 
   async wait(ms: number, stopping: AbortSignal): Promise<void> {
-    await sleep(ms, stopping, this.rung.signal);
-    if (this.rung.signal.aborted) this.rung = new AbortController();
+    await sleep(ms, stopping, this.current.signal);
+    if (this.current.signal.aborted) this.current = new AbortController();
   }
 }
 

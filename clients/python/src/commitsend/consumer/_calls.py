@@ -10,8 +10,8 @@ from .._envelope import TOMBSTONE
 from .._errors import mysql_number, sqlstate
 from .._sql import Query
 from ._job import Handover, Job, envelope
-from ._settings import Policy
 from ._received import EPOCH
+from ._settings import Settings
 
 _TYPES = {
     "inbox_check": "text",
@@ -91,7 +91,7 @@ def ended_transaction(error: BaseException) -> bool:
     return mysql_number(error) == _MYSQL_SIGNAL
 
 
-def defer(policy: Policy, job: Job, handover: Handover, encoding: str, has_queue: bool) -> Call:
+def defer(settings: Settings, job: Job, handover: Handover, encoding: str, has_queue: bool) -> Call:
     """Returns the call that stores a job, with text that a database in `encoding` can store."""
 
     def clean(text: str) -> str:
@@ -102,10 +102,10 @@ def defer(policy: Policy, job: Job, handover: Handover, encoding: str, has_queue
     if message.tombstone:
         headers[TOMBSTONE] = "true"
     # `inbox_identify` compares this time with the record's timestamp.
-    created_ms = max((message.time - EPOCH) // timedelta(milliseconds=1), job.position_ms or 0)
+    created_ms = max((message.time - EPOCH) // timedelta(milliseconds=1), job.position_time or 0)
     return call(
         "inbox_requeue" if has_queue else "inbox_defer",
-        policy.consumer,
+        settings.consumer,
         job.reference,
         clean(message.topic[:_TOPIC_MAX]),
         job.partition,
@@ -120,7 +120,7 @@ def defer(policy: Policy, job: Job, handover: Handover, encoding: str, has_queue
         handover.error and clean(handover.error).encode()[:_ERROR_BYTES].decode(errors="ignore"),
         None if handover.retry is None else int(handover.retry * 1000),
         handover.ticket,
-        min(policy.max_attempts, _INTEGER_MAX),
-        handover.uses_attempt if has_queue else policy.max_pending,
-        policy.block_key,
+        min(settings.max_attempts, _INTEGER_MAX),
+        handover.uses_attempt if has_queue else settings.max_pending,
+        settings.block_key,
     )

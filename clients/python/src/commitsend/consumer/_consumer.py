@@ -14,9 +14,9 @@ from .._message import require_text
 from ._database import AsyncDatabase, Database
 from ._engine import Engine
 from ._log import log
-from ._settings import Policy
 from ._received import DeadLetter, ReceivedMessage
 from ._runtime import Runtime, Tasks, Threads
+from ._settings import Settings
 from ._source import Feed, NoBroker, Source, Subscription
 from ._state import Health, State
 from ._url import is_inbox, parse_url
@@ -112,7 +112,7 @@ class _BaseConsumer:
                 max_pending=max_pending,
                 client_config=client_config or {},
             )
-        self._policy = Policy(
+        self._policy = Settings(
             consumer=name,
             schema=require_text("schema", schema),
             instance=_name("instance", instance),

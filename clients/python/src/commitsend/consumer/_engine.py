@@ -7,13 +7,13 @@ from contextlib import closing
 
 from ._link import NewLink
 from ._maintenance import Maintenance
-from ._settings import Policy
 from ._runtime import Runtime
 from ._scheduler import Scheduler
 from ._session import PROBE_SECONDS, Session, Work
+from ._settings import Settings
 from ._source import Feed, Source
 from ._state import State
-from ._worker import Workers
+from ._worker import Worker
 
 _WAIT_SECONDS = 0.01
 # For a consumer that never reached its database, and has nothing to record.
@@ -23,14 +23,16 @@ _GRACE_SECONDS = 1
 class Engine:
     """One run of a consumer. `run` blocks its thread, on which no handler runs."""
 
-    def __init__(self, policy: Policy, runtime: Runtime, new_link: NewLink, state: State) -> None:
-        self._policy = policy
+    def __init__(
+        self, settings: Settings, runtime: Runtime, new_link: NewLink, state: State
+    ) -> None:
+        self._settings = settings
         self._runtime = runtime
         self._new_link = new_link
         self._state = state
-        self._scheduler = Scheduler(policy.batch_size)
-        self._maintenance = Maintenance(policy, runtime, self._scheduler, state)
-        self._workers = Workers(policy, runtime, self._scheduler, state, self._maintenance)
+        self._scheduler = Scheduler(settings.batch_size)
+        self._maintenance = Maintenance(settings, runtime, self._scheduler, state)
+        self._worker = Worker(settings, runtime, self._scheduler, state, self._maintenance)
         self._sessions: dict[str, Session] = {}
         self._failure: BaseException | None = None
 
@@ -51,16 +53,16 @@ class Engine:
     def _consume(self, source: Source) -> None:
         self._state.metrics.start()
         self._start("maintenance", self._maintenance.run)
-        workers = [f"worker-{number}" for number in range(self._policy.workers)]
+        workers = [f"worker-{number}" for number in range(self._settings.workers)]
         for name in workers:
-            self._start(name, self._workers.run)
+            self._start(name, self._worker.run)
         try:
             while not self._state.stopping:
                 source.poll()
                 self._replace_overdue()
         finally:
             self._scheduler.close()
-            deadline = time.monotonic() + self._policy.shutdown_timeout
+            deadline = time.monotonic() + self._settings.shutdown_timeout
             while running := [name for name in workers if not self._sessions[name].ended]:
                 if time.monotonic() >= deadline:
                     self._state.warn(
@@ -112,6 +114,6 @@ class Engine:
             finally:
                 session.ended = True
 
-        link = self._new_link(self._policy.schema)
+        link = self._new_link(self._settings.schema)
         self._sessions[name] = session = Session(link, self._runtime, self._state, work)
         self._runtime.spawn(name, guarded())

@@ -14,6 +14,9 @@ from .._envelope import to_text
 from ._errors import describe
 from ._received import ReceivedMessage
 
+# The digits of a reference.
+_ID, _LANE = slice(0, 32), slice(64, 96)
+
 
 @dataclass(frozen=True)
 class Handover:
@@ -34,8 +37,8 @@ class Job:
     message: ReceivedMessage
     partition: int = 0
     offset: int = 0
-    # The Kafka timestamp of a record whose ID comes from its position.
-    position_ms: int | None = None
+    # The Kafka timestamp, in milliseconds, of a record whose ID comes from its position.
+    position_time: int | None = None
     # The failed attempts of a job from the queue. None for a job from the broker.
     attempts: int | None = None
     alone: bool = False
@@ -46,28 +49,33 @@ class Job:
     # Once set, this is the only step left.
     handover: Handover | None = None
     # An earlier attempt whose handler may have committed. It matters if the job is a duplicate.
-    suspicion: Handover | None = None
+    suspected_commit: Handover | None = None
     # Failures that used no attempt.
-    setbacks: int = 0
+    pauses: int = 0
     done: bool = False
     # It was applied or dead-lettered, so the next message of its lane may run.
     advanced: bool = False
     # The bytes of a job from the queue.
     size: int = 0
     # The source lost the delivery, and the broker will deliver the message again.
-    dropped: bool = False
+    revoked: bool = False
 
     @property
     def deferred(self) -> bool:
         return self.attempts is not None
 
     @property
+    def queue_lane(self) -> str:
+        """The lane as the database names it."""
+        return self.reference[_LANE]
+
+    @property
     def lane(self) -> Hashable:
         if self.attempts is not None:
-            return self.reference[64:]
+            return self.reference[_LANE]
         return self if self.message.key is None else self.message.key
 
-    def hand_over(self, handover: Handover) -> None:
+    def set_deferral(self, handover: Handover) -> None:
         self.handover, self.limit = handover, 1
 
 
@@ -115,7 +123,7 @@ def deferred_job(row: Sequence[Any]) -> Job:
         fields = {"topic": ""}
         handover = Handover(f"cannot read the deferred message's envelope: {describe(error)}")
     message = ReceivedMessage(
-        id=UUID(named[:32]),
+        id=UUID(named[_ID]),
         key=None if key is None else bytes(key),
         payload=bytes(payload),
         attempt=attempts + 1,

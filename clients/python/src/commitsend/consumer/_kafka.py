@@ -103,9 +103,9 @@ def to_job(record: Message, id_header: str | None) -> Job:
         time=opened.time or broker_time(timestamp / 1000),
         tombstone=value is None,
     )
-    job = Job(message, partition, offset, position_ms=None if id else timestamp)
+    job = Job(message, partition, offset, position_time=None if id else timestamp)
     if error is not None:
-        job.hand_over(Handover(error))
+        job.set_deferral(Handover(error))
     return job
 
 

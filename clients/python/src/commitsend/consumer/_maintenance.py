@@ -9,11 +9,11 @@ from .._errors import is_setup_error, sqlstate
 from .._sql import Rows
 from ._calls import Call, call
 from ._errors import ConsumerError, describe
-from ._settings import Policy, backoff
 from ._queue import Queue
 from ._runtime import Runtime
 from ._scheduler import Scheduler
 from ._session import Session, no_response
+from ._settings import Settings, backoff
 from ._state import State
 
 _STATEMENT_SECONDS = 30
@@ -24,11 +24,11 @@ _PRUNE_SECONDS = 600
 
 class Maintenance:
     def __init__(
-        self, policy: Policy, runtime: Runtime, scheduler: Scheduler, state: State
+        self, settings: Settings, runtime: Runtime, scheduler: Scheduler, state: State
     ) -> None:
         self.started = False
-        self.queue = Queue(policy, scheduler, state, self.wake)
-        self._policy = policy
+        self.queue = Queue(settings, scheduler, state, self.wake)
+        self._settings = settings
         self._scheduler = scheduler
         self._state = state
         self._signal = runtime.signal()
@@ -38,8 +38,8 @@ class Maintenance:
         self._graceful = False
         self._lock = threading.Lock()
         self._knows_schema = False
-        self._report_at = time.monotonic() + policy.report_interval
-        self._prune_at = math.inf if policy.inbox_retention is None else 0.0
+        self._report_at = time.monotonic() + settings.report_interval
+        self._prune_at = math.inf if settings.inbox_retention is None else 0.0
         self._reported_progress = 0
         self._reported_lost = 0
 
@@ -85,7 +85,7 @@ class Maintenance:
         if self._check_wanted and not await self._check(session):
             return False
         if time.monotonic() >= self._report_at or self._state.lost > self._reported_lost:
-            self._report_at = time.monotonic() + self._policy.report_interval
+            self._report_at = time.monotonic() + self._settings.report_interval
             await self._report(session)
         if not await self._fetch(session):
             return False
@@ -97,7 +97,7 @@ class Maintenance:
         return min(self.queue.plan(), self._report_at, self._prune_at)
 
     async def _check(self, session: Session) -> bool:
-        check = call("inbox_check", self._policy.consumer)
+        check = call("inbox_check", self._settings.consumer)
         rows = await self._run(session, "check the database", check)
         if rows is None:
             return False
@@ -123,9 +123,9 @@ class Maintenance:
                 return False
             problem = "inbox_fetch is missing from the schema, or this login may not call it"
             hint = "Hint: run outbox migrate, then restart the consumer"
-            if not self._policy.has_broker:
+            if not self._settings.has_broker:
                 raise ConsumerError(
-                    f'consumer "{self._policy.consumer}" stopped: {problem}. {hint}'
+                    f'consumer "{self._settings.consumer}" stopped: {problem}. {hint}'
                 ) from error
             self._state.warn(f"{problem}, so many failing keys can stall the others. {hint}")
         else:
@@ -151,26 +151,30 @@ class Maintenance:
         if (rows := await self._run(session, "fetch from its queue", fetch.call)) is None:
             return False
         self.queue.end(fetch, rows)
-        if not self._policy.has_broker:
+        if not self._settings.has_broker:
             self._state.fetched = True
         return True
 
     async def _report(self, session: Session) -> None:
-        policy, state = self._policy, self._state
+        settings, state = self._settings, self._state
         if not state.fetched:
             await self._heartbeat(session, "alive")
             return
         progress, oldest = self._scheduler.progress, self._scheduler.oldest()
         since = oldest and oldest.isoformat()
-        report = call("report_consumer", policy.consumer, since, state.waiting, policy.instance)
+        report = call("report_consumer", settings.consumer, since, state.waiting, settings.instance)
         moves = oldest is None or progress > self._reported_progress
         if await self._heartbeat(session, "progress" if moves else "alive", report):
             self._reported_progress = progress
 
     async def _heartbeat(self, session: Session, event: str, *before: Call) -> bool:
-        policy, lost = self._policy, self._state.lost
+        settings, lost = self._settings, self._state.lost
         heartbeat = call(
-            "inbox_heartbeat", policy.consumer, policy.instance, event, lost - self._reported_lost
+            "inbox_heartbeat",
+            settings.consumer,
+            settings.instance,
+            event,
+            lost - self._reported_lost,
         )
         rows = await self._run(session, "report progress", *before, heartbeat)
         if rows is not None:
@@ -178,9 +182,9 @@ class Maintenance:
         return rows is not None
 
     async def _prune(self, session: Session) -> None:
-        policy = self._policy
+        settings = self._settings
         self._prune_at = time.monotonic() + _PRUNE_SECONDS
-        prune = call("prune_inbox", policy.consumer, policy.inbox_retention, _PRUNE_ROWS)
+        prune = call("prune_inbox", settings.consumer, settings.inbox_retention, _PRUNE_ROWS)
         rows = await self._run(session, "prune the inbox", prune)
         if rows and rows[0][0] == _PRUNE_ROWS:
             self._prune_at = 0

@@ -10,8 +10,8 @@ from typing import NamedTuple
 from .._sql import Rows
 from ._calls import Call, call
 from ._job import deferred_job
-from ._settings import Policy
 from ._scheduler import Scheduler
+from ._settings import Settings
 from ._state import State
 
 _CAPACITY_MIN, _CAPACITY_MAX = 256, 4096
@@ -35,13 +35,13 @@ class Queue:
     """One session fetches. Workers call `released`, which wakes it if a fetch is due earlier."""
 
     def __init__(
-        self, policy: Policy, scheduler: Scheduler, state: State, wake: Callable[[], None]
+        self, settings: Settings, scheduler: Scheduler, state: State, wake: Callable[[], None]
     ) -> None:
-        self._policy = policy
+        self._settings = settings
         self._scheduler = scheduler
         self._state = state
         self._wake = wake
-        in_flight = 0 if policy.batch_size == 1 else policy.workers * policy.batch_size
+        in_flight = 0 if settings.batch_size == 1 else settings.workers * settings.batch_size
         self._capacity = min(max(_CAPACITY_MIN, 2 * in_flight), _CAPACITY_MAX)
         self._lock = threading.Lock()
         self._backoffs: list[float] = []  # A heap of the times at which they end.
@@ -52,7 +52,7 @@ class Queue:
 
     def release_all(self) -> Call:
         """Returns the call that ends every lease of this process."""
-        return call("inbox_fetch", self._policy.consumer, self._state.run, "", 0)
+        return call("inbox_fetch", self._settings.consumer, self._state.run, "", 0)
 
     def plan(self) -> float:
         """Returns the time of the next fetch."""
@@ -80,7 +80,7 @@ class Queue:
             self._fetched_at, self._pause, self._planned_at = now, _RENEW_SECONDS, -math.inf
             while self._backoffs and self._backoffs[0] <= now:
                 heapq.heappop(self._backoffs)
-        consumer, room, held = self._policy.consumer, self._room(), self._scheduler.held()
+        consumer, room, held = self._settings.consumer, self._room(), self._scheduler.held()
         if self._state.has_queue:
             fetch = call("inbox_fetch", consumer, self._state.run, "".join(held), room)
             return Fetch(fetch, room, held)
@@ -98,7 +98,7 @@ class Queue:
                 self._rows_at = now
             if self._state.has_queue and len(jobs) * 4 >= fetch.max_rows:
                 self._pause = 0
-            elif not self._policy.has_broker:
+            elif not self._settings.has_broker:
                 pause = max((now - self._rows_at) / 8, _SOON_SECONDS)
                 self._pause = min(self._pause, pause, _IDLE_SECONDS)
         self._scheduler.add(jobs)
@@ -116,4 +116,4 @@ class Queue:
         if (jobs := scheduler.deferred) <= half:
             return self._capacity - jobs
         # A few slow keys must not keep the other workers idle.
-        return half if scheduler.deferred_lanes < self._policy.workers else 0
+        return half if scheduler.deferred_lanes < self._settings.workers else 0

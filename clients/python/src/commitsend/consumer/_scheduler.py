@@ -57,8 +57,8 @@ class Scheduler:
         with self._lock:
             for job in jobs:
                 key = job.lane
-                if isinstance(key, str):
-                    self._held.add(key)
+                if job.deferred:
+                    self._held.add(job.queue_lane)
                     self._count(job, 1)
                 if key in self._lanes:
                     self._lanes[key].append(job)
@@ -104,8 +104,8 @@ class Scheduler:
             for key, last in {job.lane: job for job in batch}.items():
                 if not self._lanes[key]:
                     del self._lanes[key]
-                    if isinstance(key, str):
-                        self._held.remove(key)
+                    if last.deferred:
+                        self._held.remove(last.queue_lane)
                         lane_ended = lane_ended or last.advanced
                 elif delay:
                     due = time.monotonic() + delay
@@ -123,9 +123,9 @@ class Scheduler:
         """Discards jobs from the broker. A running one blocks its lane until its attempt ends."""
         with self._lock:
             for job in jobs:
-                job.dropped = True
+                job.revoked = True
             for key, lane in self._lanes.items():
-                self._lanes[key] = deque(job for job in lane if not job.dropped)
+                self._lanes[key] = deque(job for job in lane if not job.revoked)
 
     def drop_followers(self, running: Job) -> None:
         """Discards the deferred jobs after one that keeps waiting in the database."""
@@ -147,7 +147,7 @@ class Scheduler:
         """Returns the jobs to acknowledge, each once."""
         with self._lock:
             finished, self._finished = self._finished, []
-        return [job for job in finished if not job.dropped]
+        return [job for job in finished if not job.revoked]
 
     def oldest(self) -> datetime | None:
         """Returns the time of the oldest unfinished message."""
@@ -186,7 +186,7 @@ class Scheduler:
         limit = self._batch_size
         while ready and len(batch) < limit and not self._exclusive:
             lane = self._lanes[ready[0]]
-            while lane and lane[0].dropped:
+            while lane and lane[0].revoked:
                 lane.popleft()
             if not lane:
                 del self._lanes[ready.popleft()]
@@ -197,7 +197,7 @@ class Scheduler:
             ready.popleft()
             while lane and len(batch) < limit and len(batch) < lane[0].limit:
                 job = lane.popleft()
-                if not job.dropped:
+                if not job.revoked:
                     batch.append(job)
                     limit = min(limit, job.limit)
         return batch

@@ -9,7 +9,7 @@ from ._received import DeadLetter, ReceivedMessage
 
 
 @dataclass(frozen=True)
-class Policy:
+class Settings:
     consumer: str
     schema: str
     instance: str

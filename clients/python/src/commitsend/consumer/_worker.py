@@ -17,12 +17,13 @@ from ._errors import CommitError, Permanent, RetryAfter, Unavailable, describe
 from ._job import Handover, Job, reference
 from ._log import log
 from ._maintenance import Maintenance
-from ._settings import Policy, backoff
 from ._received import DeadLetter
 from ._runtime import Runtime
 from ._scheduler import Scheduler
 from ._session import Session, no_response
+from ._settings import Settings, backoff
 from ._state import State
+from ._verdict import Verdict, parse_verdicts
 
 _UNTRANSLATABLE = "22P05"
 # A statement may wait for the locks of another handler, so it gets that handler's time and this.
@@ -45,25 +46,25 @@ class _Failure:
     ended: bool | None = None
 
 
-class Workers:
+class Worker:
     """The work of every worker. Each path ends by releasing its batch to the scheduler."""
 
     def __init__(
         self,
-        policy: Policy,
+        settings: Settings,
         runtime: Runtime,
         scheduler: Scheduler,
         state: State,
         maintenance: Maintenance,
     ) -> None:
-        self._policy = policy
+        self._settings = settings
         self._runtime = runtime
         self._scheduler = scheduler
         self._state = state
         self._queue = maintenance.queue
         self._outage_logged_at = -math.inf
-        self._timeout_ms = max(int(policy.handler_timeout * 1000), 1)
-        self._seconds = policy.handler_timeout + _SLACK_SECONDS
+        self._timeout_ms = max(int(settings.handler_timeout * 1000), 1)
+        self._seconds = settings.handler_timeout + _SLACK_SECONDS
 
     async def run(self, session: Session) -> None:
         """Works until the scheduler is closed. Raises `ConsumerError` if the setup is wrong."""
@@ -74,9 +75,9 @@ class Workers:
             except Exception as error:
                 failure = _Failure(error)
             if failure is None:
-                await self._hand_over(session, batch)
+                await self._defer_all(session, batch)
             else:
-                await self._recover(session, batch, failure)
+                await self._failed(session, batch, failure)
 
     def _on_timeout(self, session: Session, step: Callable[[Session], Awaitable[None]]) -> None:
         async def resume(successor: Session) -> None:
@@ -86,11 +87,11 @@ class Workers:
         session.resume = resume
 
     def _fail_on_timeout(self, session: Session, batch: list[Job], failure: _Failure) -> None:
-        self._on_timeout(session, lambda successor: self._recover(successor, batch, failure))
+        self._on_timeout(session, lambda successor: self._failed(successor, batch, failure))
 
     async def _attempt(self, session: Session, batch: list[Job]) -> _Failure | None:
         """Returns the failure of a handler or its commit. Raises errors that come before it."""
-        consumer, first, link = self._policy.consumer, batch[0], session.link
+        consumer, first, link = self._settings.consumer, batch[0], session.link
         await self._identify(session, batch)
         if first.handover is not None:
             return None
@@ -101,21 +102,24 @@ class Workers:
             await session.transaction(self._seconds, start)
         claim = call("inbox_claim", consumer, references, first.attempts, started, self._timeout_ms)
         rows = await session.within(self._seconds, link.begin(claim))
-        verdicts, ticket = (to_text(rows[0][0]) or "").split(" ")
-        ran = [job for job, verdict in zip(batch, verdicts, strict=True) if verdict == "a"]
+        letters, ticket = (to_text(rows[0][0]) or "").split(" ")
+        verdicts = parse_verdicts(letters)
+        ran = [
+            job for job, verdict in zip(batch, verdicts, strict=True) if verdict is Verdict.APPLY
+        ]
         if not ran:
             await session.within(self._seconds, link.commit())
         elif failure := await self._apply(session, batch, ran, ticket):
             return failure
-        self._record(batch, verdicts, ran)
+        self._committed(batch, verdicts, ran)
         return None
 
     async def _identify(self, session: Session, batch: list[Job]) -> None:
-        consumer = self._policy.consumer
+        consumer = self._settings.consumer
         new = [job for job in batch if not job.reference]
-        if unnamed := [job for job in new if job.position_ms is not None]:
+        if unnamed := [job for job in new if job.position_time is not None]:
             calls = [
-                call("inbox_identify", consumer, str(job.message.id), job.position_ms)
+                call("inbox_identify", consumer, str(job.message.id), job.position_time)
                 for job in unnamed
             ]
             results = await session.transaction(self._seconds, *calls)
@@ -127,15 +131,15 @@ class Workers:
     async def _apply(
         self, session: Session, batch: list[Job], ran: list[Job], ticket: str
     ) -> _Failure | None:
-        policy, link = self._policy, session.link
+        settings, link = self._settings, session.link
         messages = [job.message for job in ran]
         verify = call("inbox_verify", ticket)
-        late = TimeoutError(f"the handler timed out after {policy.handler_timeout:g} s")
+        late = TimeoutError(f"the handler timed out after {settings.handler_timeout:g} s")
         self._fail_on_timeout(session, batch, _Failure(late, ran, ticket))
         try:
             with trace_context(messages[0].headers) if len(ran) == 1 else nullcontext():
-                handling = self._runtime.call(policy.handler, messages, link.tx)
-                if not await session.within(policy.handler_timeout, handling):
+                handling = self._runtime.call(settings.handler, messages, link.tx)
+                if not await session.within(settings.handler_timeout, handling):
                     raise HandlerKindError(
                         "the handler returned nothing to await. Hint: define it with `async def`"
                     )
@@ -162,7 +166,7 @@ class Workers:
             return replace(failure, ended=ended_transaction(error) or None)
         return replace(failure, ended=False)
 
-    def _record(self, batch: list[Job], verdicts: str, ran: list[Job]) -> None:
+    def _committed(self, batch: list[Job], verdicts: list[Verdict], ran: list[Job]) -> None:
         """Acts on the verdicts of a transaction that has committed."""
         state = self._state
         state.database_available = True
@@ -170,15 +174,16 @@ class Workers:
             state.metrics.count("applied", len(ran))
             state.metrics.lag(min([job.message.time for job in ran]))
         for job, verdict in zip(batch, verdicts, strict=True):
-            if verdict == "s":
-                job.hand_over(Handover())
-            elif job.suspicion is not None and verdict == ("w" if job.deferred else "d"):
-                job.hand_over(job.suspicion)
+            after_commit = Verdict.WAITING if job.deferred else Verdict.DUPLICATE
+            if verdict is Verdict.DEFER:
+                job.set_deferral(Handover())
+            elif job.suspected_commit is not None and verdict is after_commit:
+                job.set_deferral(job.suspected_commit)
             else:
-                self._finish(job, waits=verdict == "w")
-                if verdict != "a" and not job.deferred:
+                self._finish(job, waits=verdict is Verdict.WAITING)
+                if verdict is not Verdict.APPLY and not job.deferred:
                     state.metrics.count("duplicates")
-                if verdict == "f":
+                if verdict is Verdict.DEAD_LETTERED:
                     state.warn(f"skipped message {job.message.id}, which was dead-lettered earlier")
 
     def _finish(self, job: Job, waits: bool) -> None:
@@ -186,16 +191,18 @@ class Workers:
         if job.deferred and waits:
             self._scheduler.drop_followers(job)
 
-    async def _recover(self, session: Session, batch: list[Job], failure: _Failure) -> None:
+    async def _failed(self, session: Session, batch: list[Job], failure: _Failure) -> None:
         """Decides by a probe whether a failure is an outage or the fault of its messages."""
         if not failure.ran:
             session.stop_if_fatal(failure.error)
         if failure.ticket is not None and failure.ended is not False:
             for job in failure.ran:
-                job.suspicion = self._handover(session, job, failure)
+                job.suspected_commit = self._handover(session, job, failure)
                 if job.deferred and self._state.has_queue:
                     # Its verdict is the same if it only waits behind another message of its key.
-                    job.suspicion = replace(job.suspicion, retry=0, uses_attempt=False)
+                    job.suspected_commit = replace(
+                        job.suspected_commit, retry=0, uses_attempt=False
+                    )
 
         async def outage(_: Session) -> None:
             self._state.outage(no_response())
@@ -214,22 +221,22 @@ class Workers:
             return
         if len(batch) == 1 or ended_by_handler:
             for job in failure.ran:
-                job.hand_over(self._handover(session, job, failure))
+                job.set_deferral(self._handover(session, job, failure))
                 text = f"attempt {job.message.attempt} of message {job.message.id} failed"
                 self._state.warn(text, failure.error)
         else:
             self._state.warn(f"splitting a batch of {len(batch)}: {describe(failure.error)}")
             for job in batch:
                 job.limit = len(batch) // 2
-        await self._hand_over(session, batch)
+        await self._defer_all(session, batch)
 
     def _handover(self, session: Session, job: Job, failure: _Failure) -> Handover:
-        policy, text = self._policy, describe(failure.error)
+        settings, text = self._settings, describe(failure.error)
         permanent = isinstance(failure.error, Permanent)
         if failure.ended:
             permanent = permanent or not session.link.mysql
             text = f"{_ENDED_ON_MYSQL if session.link.mysql else _ENDED}: {text}"
-        retry = backoff(job.message.attempt, policy.initial_backoff, policy.max_backoff)
+        retry = backoff(job.message.attempt, settings.initial_backoff, settings.max_backoff)
         return Handover(text, None if permanent else retry, failure.ticket)
 
     async def _postpone(self, session: Session, batch: list[Job], failure: _Failure) -> None:
@@ -244,8 +251,8 @@ class Workers:
         if state.has_queue:
             handover = Handover(describe(error), delay, failure.ticket, uses_attempt=False)
             for job in failure.ran:
-                job.hand_over(handover)
-            await self._hand_over(session, batch)
+                job.set_deferral(handover)
+            await self._defer_all(session, batch)
         elif delay is None:
             self._release_later(batch, *_OUTAGE_BACKOFF_SECONDS)
         else:
@@ -261,10 +268,10 @@ class Workers:
 
     def _release_later(self, batch: list[Job], *limits: float) -> None:
         for job in batch:
-            job.setbacks += 1
-        self._scheduler.release(batch, backoff(batch[0].setbacks, *limits))
+            job.pauses += 1
+        self._scheduler.release(batch, backoff(batch[0].pauses, *limits))
 
-    async def _hand_over(self, session: Session, batch: list[Job]) -> None:
+    async def _defer_all(self, session: Session, batch: list[Job]) -> None:
         """Passes jobs to the database in order, and releases the batch."""
         backoffs = []
         for job in batch:
@@ -277,7 +284,7 @@ class Workers:
             except Exception as error:
                 failure = _Failure(error)
             if failure is not None:
-                await self._recover(session, batch, failure)
+                await self._failed(session, batch, failure)
                 return
             if outcome == "full":
                 self._release_later(batch)
@@ -285,7 +292,7 @@ class Workers:
             self._finish(job, waits=outcome != "dead")
             if outcome == "dead":
                 letter = DeadLetter(message=job.message, attempts=attempts, error=text)
-                await self._announce(session, batch, letter)
+                await self._report_dead_letter(session, batch, letter)
             elif outcome == "waiting" and job.handover.retry is not None:
                 backoffs.append(job.handover.retry)
                 if job.handover.uses_attempt:
@@ -298,7 +305,7 @@ class Workers:
 
     async def _defer(self, session: Session, job: Job, handover: Handover) -> tuple[str, int, str]:
         async def attempt(encoding: str) -> tuple[str, int, str]:
-            deferring = defer(self._policy, job, handover, encoding, self._state.has_queue)
+            deferring = defer(self._settings, job, handover, encoding, self._state.has_queue)
             [[(outcome, attempts, error)]] = await session.transaction(self._seconds, deferring)
             return to_text(outcome) or "", int(attempts or 0), to_text(error) or ""
 
@@ -310,20 +317,24 @@ class Workers:
                 raise
         return await attempt("ascii")  # The database is not in UTF-8.
 
-    async def _announce(self, session: Session, batch: list[Job], letter: DeadLetter) -> None:
-        policy, id = self._policy, letter.message.id
-        log.error('consumer "%s": dead-lettered message %s: %s', policy.consumer, id, letter.error)
+    async def _report_dead_letter(
+        self, session: Session, batch: list[Job], letter: DeadLetter
+    ) -> None:
+        settings, id = self._settings, letter.message.id
+        log.error(
+            'consumer "%s": dead-lettered message %s: %s', settings.consumer, id, letter.error
+        )
         self._state.metrics.count("dead")
-        if policy.on_dead_letter is None:
+        if settings.on_dead_letter is None:
             return
 
         async def timed_out(successor: Session) -> None:
             self._state.warn(f"on_dead_letter timed out for message {id}")
-            await self._hand_over(successor, batch)
+            await self._defer_all(successor, batch)
 
         self._on_timeout(session, timed_out)
         try:
-            announcing = self._runtime.call(policy.on_dead_letter, letter)
-            await session.within(policy.handler_timeout, announcing)
+            calling = self._runtime.call(settings.on_dead_letter, letter)
+            await session.within(settings.handler_timeout, calling)
         except Exception as error:
             self._state.warn(f"on_dead_letter failed for message {id}", error)

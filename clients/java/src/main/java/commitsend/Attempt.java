@@ -76,15 +76,15 @@ final class Attempt {
     }
   }
 
-  char verdict(int index) {
-    return claim.verdicts().charAt(index);
+  Verdict verdict(int index) {
+    return claim.verdicts().get(index);
   }
 
   /** Returns the jobs that were passed to the handler. */
   List<Job> applying() {
     var applying = new ArrayList<Job>(jobs.size());
     for (int i = 0; i < jobs.size(); i++) {
-      if (verdict(i) == 'a') {
+      if (verdict(i) == Verdict.APPLY) {
         applying.add(jobs.get(i));
       }
     }
@@ -152,9 +152,9 @@ final class Attempt {
   private void identify(Connection tx) throws SQLException {
     for (Job job : jobs) {
       Envelope message = job.envelope;
-      if (message.positionTimestamp >= 0) {
-        message.id = functions.identify(tx, message.id, message.positionTimestamp);
-        message.positionTimestamp = -1;
+      if (message.positionTime >= 0) {
+        message.id = functions.identify(tx, message.id, message.positionTime);
+        message.positionTime = -1;
       }
     }
   }
@@ -193,8 +193,9 @@ final class Attempt {
     for (int i = 0; i < jobs.size(); i++) {
       Job job = jobs.get(i);
       // For a deferred message, that commit has also deleted the row.
-      if (job.unverified != null && verdict(i) == (job.attempts == null ? 'd' : 'w')) {
-        job.deferral = job.unverified;
+      if (job.suspectedCommit != null
+          && verdict(i) == (job.deferred() ? Verdict.WAITING : Verdict.DUPLICATE)) {
+        job.deferral = job.suspectedCommit;
         foundEarlierCommit = true;
       }
     }

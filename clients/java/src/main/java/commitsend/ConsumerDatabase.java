@@ -135,7 +135,7 @@ final class ConsumerDatabase {
     } else if (isSetupError(error)) {
       stop.fail(error);
     } else if (unavailable.compareAndSet(false, true)) {
-      settings.meters().add(Metrics.Count.INBOX_OUTAGES, 1);
+      settings.metrics().add(Metrics.Count.INBOX_OUTAGES, 1);
       settings.warn("database unavailable; no retry attempts are used", error);
     }
     return error == null;

@@ -30,7 +30,7 @@ final class Envelope {
   long offset;
 
   /** The record's timestamp while its id needs {@code inbox_identify}, and otherwise negative. */
-  long positionTimestamp = -1;
+  long positionTime = -1;
 
   /** The type was dropped from the headers, because it repeats the envelope's topic. */
   private boolean typeIsTopic;

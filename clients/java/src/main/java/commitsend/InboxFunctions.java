@@ -29,14 +29,15 @@ final class InboxFunctions {
 
   private static final String ENDED = "the handler ended its transaction";
 
-  /** One letter for each message, and the ticket of the transaction. */
-  record Claim(String verdicts, String ticket) {}
+  /** One verdict for each message, and the ticket of the transaction. */
+  record Claim(List<Verdict> verdicts, String ticket) {}
 
   /** The result of {@code inbox_requeue}. */
   record Deferred(String outcome, int attempts, String error) {}
 
   /** A row of the queue. The message lacks the fields that are in {@code envelope}. */
-  record Due(String reference, int attempts, boolean alone, Envelope message, byte[] envelope) {}
+  record QueueRow(
+      String reference, int attempts, boolean alone, Envelope message, byte[] envelope) {}
 
   /** A function and the statement that calls it on PostgreSQL. */
   private record Function(String name, String sql) {
@@ -112,7 +113,8 @@ final class InboxFunctions {
     long timeout = Backoff.millis(settings.handlerTimeout());
     String result =
         value(tx, CLAIM, consumer, references(jobs), jobs.get(0).attempts, started, timeout);
-    return new Claim(result.substring(0, jobs.size()), result.substring(jobs.size() + 1));
+    return new Claim(
+        Verdict.parse(result.substring(0, jobs.size())), result.substring(jobs.size() + 1));
   }
 
   /** With {@code commit}, which only PostgreSQL supports, it commits in the same round trip. */
@@ -168,15 +170,16 @@ final class InboxFunctions {
   }
 
   /** This must be the transaction's last statement. */
-  List<Due> fetch(Connection tx, Set<String> held, int maxRows) throws SQLException {
+  List<QueueRow> fetch(Connection tx, Set<String> held, int maxRows) throws SQLException {
     // A framework must run its own commit.
     boolean commit = settings.inbox().transactions instanceof JdbcTransactions;
     Function fetch = commit ? FETCH_AND_COMMIT : FETCH;
-    return call(tx, fetch, InboxFunctions::readDue, consumer, run, String.join("", held), maxRows);
+    return call(
+        tx, fetch, InboxFunctions::readQueueRows, consumer, run, String.join("", held), maxRows);
   }
 
-  List<Due> due(Connection tx) throws SQLException {
-    return call(tx, DUE, InboxFunctions::readDue, consumer);
+  List<QueueRow> due(Connection tx) throws SQLException {
+    return call(tx, DUE, InboxFunctions::readQueueRows, consumer);
   }
 
   /** Returns whether a process of the consumer crashed lately. */
@@ -197,8 +200,8 @@ final class InboxFunctions {
     return Long.parseLong(value(tx, PRUNE, consumer, older, limit));
   }
 
-  private static List<Due> readDue(ResultSet rows) throws SQLException {
-    var due = new ArrayList<Due>();
+  private static List<QueueRow> readQueueRows(ResultSet rows) throws SQLException {
+    var due = new ArrayList<QueueRow>();
     while (rows != null && rows.next()) {
       String reference = text(rows, 1);
       var message = new Envelope(new LinkedHashMap<>(), null, rows.getBytes(7), "", null);
@@ -206,7 +209,8 @@ final class InboxFunctions {
       message.partition = rows.getInt(4);
       message.offset = rows.getLong(5);
       message.key = rows.getBytes(6);
-      due.add(new Due(reference, rows.getInt(2), rows.getBoolean(3), message, rows.getBytes(8)));
+      due.add(
+          new QueueRow(reference, rows.getInt(2), rows.getBoolean(3), message, rows.getBytes(8)));
     }
     return due;
   }

@@ -5,7 +5,7 @@ import java.time.Duration;
 
 /**
  * A message that this process holds. Unless noted, its fields are used only by the worker that has
- * taken it, and by the dispatcher between attempts.
+ * taken it, and by the scheduler between attempts.
  */
 final class Job {
   final Envelope envelope;
@@ -29,24 +29,24 @@ final class Job {
   private String reference;
 
   /** Set by any thread when the owner is lost. The broker then delivers the message again. */
-  volatile boolean cancelled;
+  volatile boolean revoked;
 
-  /** Guarded by the dispatcher. */
+  /** Guarded by the scheduler. */
   boolean running;
 
   boolean finished;
 
   /** The job was applied or dead-lettered, so the next deferred message of its key may be due. */
-  boolean advancedLane;
+  boolean advanced;
 
   /** The largest batch that may contain the job. */
-  int batchLimit = Integer.MAX_VALUE;
+  int limit = Integer.MAX_VALUE;
 
   /** If set, the job's next step is {@code inbox_requeue} instead of an attempt. */
   Deferral deferral;
 
   /** A failed attempt whose handler may have committed. The next verdict shows whether it did. */
-  Deferral unverified;
+  Deferral suspectedCommit;
 
   /** How long the job waits before its next step, or null. */
   Duration pause;
@@ -68,7 +68,7 @@ final class Job {
   }
 
   /** A job from the queue. It never shares a lane with jobs from the broker. */
-  Job(InboxFunctions.Due row) {
+  Job(InboxFunctions.QueueRow row) {
     envelope = row.message();
     reference = row.reference();
     lane = References.lane(reference);
@@ -77,6 +77,16 @@ final class Job {
     attempts = row.attempts();
     alone = row.alone();
     size = (long) envelope.payload.length + row.envelope().length;
+  }
+
+  /** Returns whether it comes from the queue, and not from the broker. */
+  boolean deferred() {
+    return attempts != null;
+  }
+
+  /** Returns the lane of a job from the queue, as the database names it. */
+  String queueLane() {
+    return References.lane(reference);
   }
 
   String reference(String consumer) {
@@ -100,10 +110,10 @@ final class Job {
     pause = Backoff.delay(Duration.ofSeconds(1), Duration.ofSeconds(30), ++pauses);
   }
 
-  void finish(boolean advancedLane) {
-    this.advancedLane = advancedLane;
+  void finish(boolean advanced) {
+    this.advanced = advanced;
     finished = true;
-    if (!cancelled) {
+    if (!revoked) {
       acknowledge.run();
     }
   }

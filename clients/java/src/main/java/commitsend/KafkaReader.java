@@ -193,7 +193,7 @@ final class KafkaReader implements ConsumerRebalanceListener {
     }
     if (envelope.id == null) {
       envelope.id = Ids.ofPosition(record.topic(), record.partition(), record.offset());
-      envelope.positionTimestamp = record.timestamp();
+      envelope.positionTime = record.timestamp();
     }
     if (envelope.time == null) {
       envelope.time =

@@ -113,7 +113,7 @@ final class Maintenance {
   private void heartbeat(String event, boolean withBacklog) throws SQLException {
     long lost = unreportedLoss.get();
     Instant oldest = session.dispatcher.oldest();
-    session.processor.careful =
+    session.worker.careful =
         database.query(
             tx -> {
               if (withBacklog) {

@@ -43,7 +43,10 @@ class Metrics {
     private final Timer lag;
 
     Micrometer(String consumer, Object given) {
-      MeterRegistry registry = given == null ? io.micrometer.core.instrument.Metrics.globalRegistry : (MeterRegistry) given;
+      MeterRegistry registry =
+          given == null
+              ? io.micrometer.core.instrument.Metrics.globalRegistry
+              : (MeterRegistry) given;
       for (Count count : Count.values()) {
         String name = "outbox.consumer." + count.name().toLowerCase(Locale.ROOT);
         counters.put(count, registry.counter(name, "consumer", consumer));

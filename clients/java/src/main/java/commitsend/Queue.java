@@ -30,7 +30,7 @@ final class Queue {
   private final int capacity;
   private final long origin = System.nanoTime();
 
-  // The rest is guarded by this object, whose holder never takes the dispatcher's lock. Times are
+  // The rest is guarded by this object, whose holder never takes the scheduler's lock. Times are
   // in milliseconds since the origin.
   private final PriorityQueue<Long> backoffs = new PriorityQueue<>();
   private long fetchedAt;
@@ -156,14 +156,14 @@ final class Queue {
     int room = room();
     // Read before the call, because a job that finishes meanwhile leaves an outdated row.
     Set<String> held = session.dispatcher.heldLanes();
-    List<InboxFunctions.Due> rows = List.of();
+    List<InboxFunctions.QueueRow> rows = List.of();
     if (functions.hasQueue) {
       rows = database.query(tx -> functions.fetch(tx, held, room));
     } else if (room > 0) {
       rows = database.query(functions::due);
     }
     var jobs = new ArrayList<Job>(rows.size());
-    for (InboxFunctions.Due row : rows) {
+    for (InboxFunctions.QueueRow row : rows) {
       if (!held.contains(References.lane(row.reference()))) {
         jobs.add(open(row));
       }
@@ -175,10 +175,10 @@ final class Queue {
     }
   }
 
-  private Job open(InboxFunctions.Due row) {
+  private Job open(InboxFunctions.QueueRow row) {
     var job = new Job(row);
     if (row.attempts() > 0 || row.alone() || !database.functions.hasQueue) {
-      job.batchLimit = 1;
+      job.limit = 1;
     }
     job.envelope.topic = "";
     job.envelope.time = Instant.now();

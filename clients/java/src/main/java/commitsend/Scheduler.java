@@ -28,7 +28,7 @@ final class Scheduler {
   record Held(int lanes, int jobs, long bytes) {}
 
   interface Listener {
-    /** Runs under the dispatcher's lock. See {@link Queue#released}. */
+    /** Runs under the scheduler's lock. See {@link Queue#released}. */
     void released(List<Job> jobs, boolean laneEnded);
   }
 
@@ -39,26 +39,30 @@ final class Scheduler {
     /** Its last job was applied or dead-lettered. */
     boolean advanced;
 
-    Lane(Object key) {
-      this.key = key;
+    /** Its jobs come from the queue. */
+    final boolean deferred;
+
+    Lane(Job first) {
+      key = first.lane;
+      deferred = first.deferred();
     }
   }
 
   private final Settings settings;
-  private final Worker processor;
+  private final Worker worker;
   private final StopSignal stop;
   private final Listener listener;
-  private final ThreadFactory workers;
+  private final ThreadFactory threads;
   private final ScheduledExecutorService timer;
   private final Map<Object, Lane> lanes = new HashMap<>();
 
-  /** May contain lanes that a cancellation has emptied. */
+  /** May contain lanes that a revocation has emptied. */
   private final ArrayDeque<Lane> brokerLine = new ArrayDeque<>();
 
   private final ArrayDeque<Lane> queueLine = new ArrayDeque<>();
   private final Set<String> heldLanes = new HashSet<>();
-  private int heldJobs;
-  private long heldBytes;
+  private int deferredJobs;
+  private long deferredBytes;
   private volatile Held held = new Held(0, 0, 0);
   private boolean queuesTurn;
   private final Map<Attempt, List<Lane>> running = new HashMap<>();
@@ -66,18 +70,18 @@ final class Scheduler {
   private boolean finishedAny;
   private boolean drained;
 
-  Scheduler(Settings settings, Worker processor, StopSignal stop, Listener listener) {
+  Scheduler(Settings settings, Worker worker, StopSignal stop, Listener listener) {
     this.settings = settings;
-    this.processor = processor;
+    this.worker = worker;
     this.stop = stop;
     this.listener = listener;
-    workers = settings.daemons("worker");
+    threads = settings.daemons("worker");
     timer = Executors.newSingleThreadScheduledExecutor(settings.daemons("timer"));
   }
 
   void start() {
     for (int i = 0; i < settings.workers(); i++) {
-      workers.newThread(() -> work(null)).start();
+      threads.newThread(() -> work(null)).start();
     }
     timer.scheduleWithFixedDelay(
         this::replaceOverdueWorkers, 0, TIMEOUT_CHECK_MILLIS, TimeUnit.MILLISECONDS);
@@ -85,17 +89,17 @@ final class Scheduler {
 
   synchronized void submit(List<Job> jobs) {
     for (Job job : jobs) {
-      Lane lane = lanes.computeIfAbsent(job.lane, Lane::new);
+      Lane lane = lanes.computeIfAbsent(job.lane, key -> new Lane(job));
       lane.jobs.add(job);
       if (lane.jobs.size() == 1) {
         makeReady(lane);
       }
-      if (job.lane instanceof String name) {
-        heldLanes.add(name);
+      if (job.deferred()) {
+        heldLanes.add(job.queueLane());
         count(job, 1);
       }
     }
-    held = new Held(heldLanes.size(), heldJobs, heldBytes);
+    held = new Held(heldLanes.size(), deferredJobs, deferredBytes);
   }
 
   /** Takes no lock. */
@@ -110,8 +114,8 @@ final class Scheduler {
   /** Drops the jobs of an owner. Running ones stay first in their lane until their attempt ends. */
   synchronized void cancel(Object owner) {
     for (Lane lane : lanes.values()) {
-      lane.jobs.forEach(job -> job.cancelled |= job.owner == owner);
-      lane.jobs.removeIf(job -> job.cancelled && !job.running);
+      lane.jobs.forEach(job -> job.revoked |= job.owner == owner);
+      lane.jobs.removeIf(job -> job.revoked && !job.running);
     }
     lanes.values().removeIf(lane -> lane.jobs.isEmpty());
   }
@@ -159,11 +163,11 @@ final class Scheduler {
     try {
       if (overdue != null) {
         overdue.terminate();
-        processor.conclude(overdue);
+        worker.conclude(overdue);
       }
       do {
         attempt = next(attempt);
-      } while (attempt != null && processor.process(attempt));
+      } while (attempt != null && worker.process(attempt));
     } catch (Throwable e) {
       stop.fail(e);
     }
@@ -172,7 +176,7 @@ final class Scheduler {
   private synchronized void replaceOverdueWorkers() {
     for (Attempt attempt : running.keySet()) {
       if (attempt.abandonIfOverdue()) {
-        workers.newThread(() -> work(attempt)).start();
+        threads.newThread(() -> work(attempt)).start();
       }
     }
   }
@@ -212,7 +216,7 @@ final class Scheduler {
       Lane lane = ready.peek();
       int before = jobs.size();
       for (Job job : lane.jobs) {
-        int most = Math.min(limit, job.deferral != null ? 1 : job.batchLimit);
+        int most = Math.min(limit, job.deferral != null ? 1 : job.limit);
         if (jobs.size() >= most) {
           break;
         }
@@ -226,7 +230,7 @@ final class Scheduler {
       taken.add(ready.remove());
     }
     runningAlone = jobs.get(0).alone;
-    Attempt attempt = processor.prepare(jobs);
+    Attempt attempt = worker.prepare(jobs);
     running.put(attempt, taken);
     return attempt;
   }
@@ -236,12 +240,12 @@ final class Scheduler {
     for (Job job : attempt.jobs) {
       finishedAny |= job.finished;
       Lane lane = lanes.get(job.lane);
-      lane.advanced = job.advancedLane;
-      if (job.finished || job.cancelled) {
+      lane.advanced = job.advanced;
+      if (job.finished || job.revoked) {
         lane.jobs.remove(job);
         count(job, -1);
       }
-      if (job.finished && job.attempts != null && !job.advancedLane) {
+      if (job.finished && job.deferred() && !job.advanced) {
         dropFollowers(lane.jobs);
       }
     }
@@ -261,10 +265,10 @@ final class Scheduler {
     for (Job job : attempt.jobs) {
       job.running = false;
       job.pause = null;
-      concernsQueue |= job.attempts != null || job.dueIn != null;
+      concernsQueue |= job.deferred() || job.dueIn != null;
     }
     if (concernsQueue) {
-      held = new Held(heldLanes.size(), heldJobs, heldBytes);
+      held = new Held(heldLanes.size(), deferredJobs, deferredBytes);
       listener.released(attempt.jobs, laneEnded);
     }
   }
@@ -277,14 +281,14 @@ final class Scheduler {
   }
 
   private void count(Job job, int change) {
-    if (job.attempts != null) {
-      heldJobs += change;
-      heldBytes += change * job.size;
+    if (job.deferred()) {
+      deferredJobs += change;
+      deferredBytes += change * job.size;
     }
   }
 
   private ArrayDeque<Lane> lineOf(Lane lane) {
-    return lane.key instanceof String ? queueLine : brokerLine;
+    return lane.deferred ? queueLine : brokerLine;
   }
 
   private synchronized void makeReady(Lane lane) {

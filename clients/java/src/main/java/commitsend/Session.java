@@ -9,7 +9,7 @@ final class Session {
   final boolean hasBroker;
   final StopSignal stop = new StopSignal();
   final ConsumerDatabase database;
-  final Worker processor;
+  final Worker worker;
   final Scheduler dispatcher;
   private final Maintenance maintenance;
 
@@ -28,8 +28,8 @@ final class Session {
     this.settings = settings;
     this.hasBroker = hasBroker;
     database = new ConsumerDatabase(settings, stop);
-    processor = new Worker(settings, database);
-    dispatcher = new Scheduler(settings, processor, stop, this::released);
+    worker = new Worker(settings, database);
+    dispatcher = new Scheduler(settings, worker, stop, this::released);
     maintenance = new Maintenance(this);
   }
 
@@ -97,7 +97,7 @@ final class Session {
         "Kafka deleted %d offsets of %s before they were read. Hint: run `outbox reconcile`, and"
                 .formatted(count, partition)
             + " raise the topic's retention");
-    settings.meters().add(Metrics.Count.OFFSETS_LOST, count);
+    settings.metrics().add(Metrics.Count.OFFSETS_LOST, count);
     maintenance.reportLoss(count);
   }
 

@@ -25,7 +25,7 @@ record Settings(
     String idHeader,
     JsonSerializer serializer,
     JsonSerializer eventSerializer,
-    Metrics meters) {
+    Metrics metrics) {
   private static final System.Logger LOG = System.getLogger("commitsend");
 
   ReceivedMessage received(Envelope envelope, int attempt) {

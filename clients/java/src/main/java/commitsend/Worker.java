@@ -58,26 +58,26 @@ final class Worker {
     int applied = 0;
     for (int i = 0; i < attempt.jobs.size(); i++) {
       Job job = attempt.jobs.get(i);
-      char verdict = attempt.verdict(i);
-      if (verdict == 's') {
+      Verdict verdict = attempt.verdict(i);
+      if (verdict == Verdict.DEFER) {
         job.deferral = Deferral.WITHOUT_ERROR;
         continue;
       }
-      if (verdict == 'a') {
+      if (verdict == Verdict.APPLY) {
         applied++;
         Instant time = job.envelope.boundedTime();
         oldest = oldest == null || time.isBefore(oldest) ? time : oldest;
-      } else if (job.attempts == null) {
-        settings.meters().add(Count.DUPLICATES, 1);
+      } else if (!job.deferred()) {
+        settings.metrics().add(Count.DUPLICATES, 1);
       }
-      if (verdict == 'f') {
+      if (verdict == Verdict.DEAD_LETTERED) {
         settings.warn(message(job) + " was skipped, because it was dead-lettered earlier");
       }
-      job.finish(verdict == 'a' || verdict == 'd');
+      job.finish(verdict == Verdict.APPLY || verdict == Verdict.DUPLICATE);
     }
     if (applied > 0) {
-      settings.meters().add(Count.APPLIED, applied);
-      settings.meters().recordLag(oldest);
+      settings.metrics().add(Count.APPLIED, applied);
+      settings.metrics().recordLag(oldest);
     }
   }
 
@@ -99,12 +99,13 @@ final class Worker {
             true);
     List<Job> applying = attempt.applying();
     // The verdict for a job from the queue is the same if it only waits behind another message.
-    Deferral suspicion =
-        attempt.jobs.get(0).attempts != null && database.functions.hasQueue
+    Deferral suspectedCommit =
+        attempt.jobs.get(0).deferred() && database.functions.hasQueue
             ? failure.withoutAttempt(Duration.ZERO)
             : failure;
     applying.forEach(
-        job -> job.unverified = attempt.verified || attempt.committing ? null : suspicion);
+        job ->
+            job.suspectedCommit = attempt.verified || attempt.committing ? null : suspectedCommit);
     if (!permanent && Errors.isPostponement(decision)) {
       postpone(attempt, failure, decision);
     } else if (!database.probe()) {
@@ -116,7 +117,7 @@ final class Worker {
     } else {
       int size = attempt.jobs.size();
       settings.warn("a batch of " + size + " messages failed, and is split", attempt.error);
-      attempt.jobs.forEach(job -> job.batchLimit = (size + 1) / 2);
+      attempt.jobs.forEach(job -> job.limit = (size + 1) / 2);
     }
   }
 
@@ -131,7 +132,7 @@ final class Worker {
       settings.warn("a handler's dependency is unavailable, so keys wait", attempt.error);
     }
     List<Job> applying = attempt.applying();
-    settings.meters().add(Count.POSTPONED, applying.size());
+    settings.metrics().add(Count.POSTPONED, applying.size());
     if (database.functions.hasQueue) {
       Deferral wait = failure.withoutAttempt(delay);
       applying.forEach(job -> job.deferral = wait);
@@ -180,14 +181,15 @@ final class Worker {
         return false;
       }
       case "dead" -> {
-        announce(new DeadLetter(message(job), result.attempts(), result.error()), reason.cause());
+        reportDeadLetter(
+            new DeadLetter(message(job), result.attempts(), result.error()), reason.cause());
         job.finish(true);
       }
       case "waiting" -> {
         job.finish(false);
         job.dueIn = reason.retry();
         if (reason.retry() != null && reason.usesAttempt()) {
-          settings.meters().add(Count.RETRIES, 1);
+          settings.metrics().add(Count.RETRIES, 1);
           settings.warn(
               "attempt "
                   + result.attempts()
@@ -198,8 +200,8 @@ final class Worker {
         }
       }
       default -> {
-        if (job.attempts == null) {
-          settings.meters().add(Count.DUPLICATES, 1);
+        if (!job.deferred()) {
+          settings.metrics().add(Count.DUPLICATES, 1);
         }
         job.finish(false);
       }
@@ -218,8 +220,8 @@ final class Worker {
     }
   }
 
-  private void announce(DeadLetter letter, Throwable cause) {
-    settings.meters().add(Count.DEAD, 1);
+  private void reportDeadLetter(DeadLetter letter, Throwable cause) {
+    settings.metrics().add(Count.DEAD, 1);
     settings.error(
         "%s was dead-lettered at attempt %d: %s"
             .formatted(letter.message(), letter.attempts(), letter.error()),
