@@ -33,8 +33,9 @@ def test_index_lists_every_page():
 
 
 def test_every_page_and_anchor_that_a_file_names_exists() -> None:
-    # The recorded releases name the pages of their own time.
-    named = grep(r"docs/[A-Za-z0-9_/-]+\.md(#[a-z0-9_-]+)?", ":!tests/releases/*/*")
+    # The site's build checks docs/, and a recorded release names the pages of its own time.
+    pattern = r"docs/[a-z0-9_/-]*(README)?\.md(#[a-z0-9_-]+)?"
+    named = grep(pattern, ":!docs", ":!tests/releases/*/*")
     assert [
         (file, link)
         for file, link in named
