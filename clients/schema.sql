@@ -7480,7 +7480,7 @@ $$;
 -- Erases the subjects' data, or only counts it. `subjects` is an object with the arrays keys, ids and
 -- topics, and with headers: an object of names and arrays of values. Its fields store, inbox_stores
 -- and inbox_topics select among the inbox's rows. Returns the counts. With the field details, it
--- adds what outbox-postgres/src/erase.rs reads.
+-- adds what outbox-postgres/src/admin/erase.rs reads.
 --
 -- The scan of the message table locks no row. Relays wait only from erase_messages on.
 create function "outbox".erase(subjects jsonb, dry_run boolean default false) returns jsonb
