@@ -64,7 +64,7 @@ class MemorySource:
     def _run(self, runtime):
         consumer = self.consumer
         self.deadline = time.monotonic() + 120
-        self.engine = Engine(consumer._policy, runtime, consumer._new_link, consumer._state)
+        self.engine = Engine(consumer._settings, runtime, consumer._new_link, consumer._state)
         self.engine.run(self._open)
 
     def _open(self, feed):

@@ -28,7 +28,7 @@ from commitsend.consumer import (
     _queue,
 )
 from commitsend.consumer._calls import call, defer
-from commitsend.consumer._job import Handover, Job, deferred_job, envelope, reference
+from commitsend.consumer._job import Deferral, Job, deferred_job, envelope, reference
 from commitsend.consumer._scheduler import Scheduler
 from commitsend.testing import FakeOutbox
 
@@ -51,12 +51,12 @@ class Store:
         return self.run(f"select {columns} from outbox.{table} where consumer = '{name}'")
 
     def fill(self, name, messages):
-        policy = Consumer(name, print, database=Database.psycopg(""))._policy
+        policy = Consumer(name, print, database=Database.psycopg(""))._settings
         driver = sync_driver(self.connection)
         with driver.transaction():
             for each in messages:
                 job = Job(each, reference=reference(name, each))
-                storing = defer(policy, job, Handover(), "utf-8", has_queue=True)
+                storing = defer(policy, job, Deferral(), "utf-8", has_queue=True)
                 driver.fetch(storing.query("outbox", self.mysql))
 
 
@@ -284,7 +284,7 @@ def paced(monkeypatch, database):  # noqa: F811
     monkeypatch.setattr(_queue, "time", clock)
     consumer, scheduler = Consumer("c", print, database=database), Scheduler()
     consumer._state.has_queue = True
-    queue = _queue.Queue(consumer._policy, scheduler, consumer._state, lambda: None)
+    queue = _queue.Queue(consumer._settings, scheduler, consumer._state, lambda: None)
 
     def fetch(rows=()):
         """Returns the wait before the fetch, and the number of rows that it asked for."""

@@ -154,7 +154,7 @@ def test_kafka_header_name_that_is_not_utf8_makes_a_dead_letter(broker):
     job = to_job(reader.poll(60), None)
     reader.close()
     assert job.message.payload == b"v"
-    assert "not valid UTF-8" in job.handover.error
+    assert "not valid UTF-8" in job.deferral.error
 
 
 def test_kafka_pauses_a_stuck_partition_and_never_commits_past_it(producer, broker):

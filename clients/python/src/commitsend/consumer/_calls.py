@@ -9,7 +9,7 @@ from .. import _mysql
 from .._envelope import TOMBSTONE
 from .._errors import mysql_number, sqlstate
 from .._sql import Query
-from ._job import Handover, Job, envelope
+from ._job import Deferral, Job, envelope
 from ._received import EPOCH
 from ._settings import Settings
 
@@ -91,7 +91,7 @@ def ended_transaction(error: BaseException) -> bool:
     return mysql_number(error) == _MYSQL_SIGNAL
 
 
-def defer(settings: Settings, job: Job, handover: Handover, encoding: str, has_queue: bool) -> Call:
+def defer(settings: Settings, job: Job, deferral: Deferral, encoding: str, has_queue: bool) -> Call:
     """Returns the call that stores a job, with text that a database in `encoding` can store."""
 
     def clean(text: str) -> str:
@@ -117,10 +117,10 @@ def defer(settings: Settings, job: Job, handover: Handover, encoding: str, has_q
         envelope(message),
         created_ms,
         job.attempts,
-        handover.error and clean(handover.error).encode()[:_ERROR_BYTES].decode(errors="ignore"),
-        None if handover.retry is None else int(handover.retry * 1000),
-        handover.ticket,
+        deferral.error and clean(deferral.error).encode()[:_ERROR_BYTES].decode(errors="ignore"),
+        None if deferral.retry is None else int(deferral.retry * 1000),
+        deferral.ticket,
         min(settings.max_attempts, _INTEGER_MAX),
-        handover.uses_attempt if has_queue else settings.max_pending,
+        deferral.uses_attempt if has_queue else settings.max_pending,
         settings.block_key,
     )

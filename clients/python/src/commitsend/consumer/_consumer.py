@@ -112,7 +112,7 @@ class _BaseConsumer:
                 max_pending=max_pending,
                 client_config=client_config or {},
             )
-        self._policy = Settings(
+        self._settings = Settings(
             consumer=name,
             schema=require_text("schema", schema),
             instance=_name("instance", instance),
@@ -148,11 +148,11 @@ class _BaseConsumer:
             raise TypeError(f"{option} must be a function")
 
     def _run(self, runtime: Runtime) -> None:
-        Engine(self._policy, runtime, self._new_link, self._state).run(self._open_source)
+        Engine(self._settings, runtime, self._new_link, self._state).run(self._open_source)
 
     def _open_source(self, feed: Feed) -> Source:
         if self._subscription is None:
-            name = self._policy.consumer
+            name = self._settings.consumer
             log.info('consumer "%s": has no broker, and reads only its queue in the database', name)
             return NoBroker()
         if self._subscription.url.scheme.startswith("kafka"):

@@ -19,7 +19,7 @@ _ID, _LANE = slice(0, 32), slice(64, 96)
 
 
 @dataclass(frozen=True)
-class Handover:
+class Deferral:
     """Why a job goes to `inbox_requeue`. Without an error, it only waits for its turn."""
 
     error: str | None = None
@@ -47,9 +47,9 @@ class Job:
     # The size of the largest batch that may contain the job.
     limit: int = sys.maxsize
     # Once set, this is the only step left.
-    handover: Handover | None = None
+    deferral: Deferral | None = None
     # An earlier attempt whose handler may have committed. It matters if the job is a duplicate.
-    suspected_commit: Handover | None = None
+    suspected_commit: Deferral | None = None
     # Failures that used no attempt.
     pauses: int = 0
     done: bool = False
@@ -75,8 +75,8 @@ class Job:
             return self.reference[_LANE]
         return self if self.message.key is None else self.message.key
 
-    def set_deferral(self, handover: Handover) -> None:
-        self.handover, self.limit = handover, 1
+    def set_deferral(self, deferral: Deferral) -> None:
+        self.deferral, self.limit = deferral, 1
 
 
 def reference(consumer: str, message: ReceivedMessage) -> str:
@@ -116,12 +116,12 @@ def deferred_job(row: Sequence[Any]) -> Job:
     """Converts a row of the queue, whatever its envelope contains."""
     named, attempts, alone, partition, offset, key, payload, stored = row
     named = to_text(named) or ""
-    handover = None
+    deferral = None
     try:
         fields = _open(bytes(stored))
     except (ValueError, TypeError, KeyError, OverflowError, RecursionError) as error:
         fields = {"topic": ""}
-        handover = Handover(f"cannot read the deferred message's envelope: {describe(error)}")
+        deferral = Deferral(f"cannot read the deferred message's envelope: {describe(error)}")
     message = ReceivedMessage(
         id=UUID(named[_ID]),
         key=None if key is None else bytes(key),
@@ -136,8 +136,8 @@ def deferred_job(row: Sequence[Any]) -> Job:
         attempts=attempts,
         alone=bool(alone),
         reference=named,
-        limit=1 if attempts or alone or handover else sys.maxsize,
-        handover=handover,
+        limit=1 if attempts or alone or deferral else sys.maxsize,
+        deferral=deferral,
         size=len(message.payload) + len(stored),
     )
 

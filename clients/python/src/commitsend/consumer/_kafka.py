@@ -11,7 +11,7 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Topic
 
 from .._envelope import KAFKA_PREFIX, open_envelope, parse_id, text_headers
 from ._errors import ConsumerError, describe
-from ._job import Handover, Job
+from ._job import Deferral, Job
 from ._log import log
 from ._received import ReceivedMessage, broker_time
 from ._source import CHUNK, POLL_SECONDS, Feed, Subscription
@@ -105,7 +105,7 @@ def to_job(record: Message, id_header: str | None) -> Job:
     )
     job = Job(message, partition, offset, position_time=None if id else timestamp)
     if error is not None:
-        job.set_deferral(Handover(error))
+        job.set_deferral(Deferral(error))
     return job
 
 

@@ -22,7 +22,7 @@ from .._envelope import (
     text_headers,
     to_text,
 )
-from ._job import Handover, Job
+from ._job import Deferral, Job
 from ._received import ReceivedMessage, broker_time
 from ._settings import backoff
 from ._source import CHUNK, POLL_SECONDS, Feed, Subscription
@@ -241,7 +241,7 @@ class RabbitMQSource:
         job = Job(to_message(self._queue, method.routing_key, properties, body, id_header))
         count = (properties.headers or {}).get("x-delivery-count")
         if isinstance(count, int) and count >= _DELIVERIES_MAX:
-            job.set_deferral(Handover())
+            job.set_deferral(Deferral())
         self._tags[job] = method.delivery_tag or 0
         return job
 

@@ -14,7 +14,7 @@ from .._sql import IN_FAILED_TRANSACTION
 from .._tracing import trace_context
 from ._calls import call, defer, ended_transaction
 from ._errors import CommitError, Permanent, RetryAfter, Unavailable, describe
-from ._job import Handover, Job, reference
+from ._job import Deferral, Job, reference
 from ._log import log
 from ._maintenance import Maintenance
 from ._received import DeadLetter
@@ -93,7 +93,7 @@ class Worker:
         """Returns the failure of a handler or its commit. Raises errors that come before it."""
         consumer, first, link = self._settings.consumer, batch[0], session.link
         await self._identify(session, batch)
-        if first.handover is not None:
+        if first.deferral is not None:
             return None
         references = "".join([job.reference for job in batch])
         started = self._state.careful or first.alone
@@ -176,7 +176,7 @@ class Worker:
         for job, verdict in zip(batch, verdicts, strict=True):
             after_commit = Verdict.WAITING if job.deferred else Verdict.DUPLICATE
             if verdict is Verdict.DEFER:
-                job.set_deferral(Handover())
+                job.set_deferral(Deferral())
             elif job.suspected_commit is not None and verdict is after_commit:
                 job.set_deferral(job.suspected_commit)
             else:
@@ -197,7 +197,7 @@ class Worker:
             session.stop_if_fatal(failure.error)
         if failure.ticket is not None and failure.ended is not False:
             for job in failure.ran:
-                job.suspected_commit = self._handover(session, job, failure)
+                job.suspected_commit = self._deferral(session, job, failure)
                 if job.deferred and self._state.has_queue:
                     # Its verdict is the same if it only waits behind another message of its key.
                     job.suspected_commit = replace(
@@ -221,7 +221,7 @@ class Worker:
             return
         if len(batch) == 1 or ended_by_handler:
             for job in failure.ran:
-                job.set_deferral(self._handover(session, job, failure))
+                job.set_deferral(self._deferral(session, job, failure))
                 text = f"attempt {job.message.attempt} of message {job.message.id} failed"
                 self._state.warn(text, failure.error)
         else:
@@ -230,14 +230,14 @@ class Worker:
                 job.limit = len(batch) // 2
         await self._defer_all(session, batch)
 
-    def _handover(self, session: Session, job: Job, failure: _Failure) -> Handover:
+    def _deferral(self, session: Session, job: Job, failure: _Failure) -> Deferral:
         settings, text = self._settings, describe(failure.error)
         permanent = isinstance(failure.error, Permanent)
         if failure.ended:
             permanent = permanent or not session.link.mysql
             text = f"{_ENDED_ON_MYSQL if session.link.mysql else _ENDED}: {text}"
         retry = backoff(job.message.attempt, settings.initial_backoff, settings.max_backoff)
-        return Handover(text, None if permanent else retry, failure.ticket)
+        return Deferral(text, None if permanent else retry, failure.ticket)
 
     async def _postpone(self, session: Session, batch: list[Job], failure: _Failure) -> None:
         """Lets the messages wait as their handler asked, without using an attempt."""
@@ -249,9 +249,9 @@ class Worker:
             self._outage_logged_at = now
             state.warn(f"a handler's dependency is unavailable, so keys wait: {describe(error)}")
         if state.has_queue:
-            handover = Handover(describe(error), delay, failure.ticket, uses_attempt=False)
+            deferral = Deferral(describe(error), delay, failure.ticket, uses_attempt=False)
             for job in failure.ran:
-                job.set_deferral(handover)
+                job.set_deferral(deferral)
             await self._defer_all(session, batch)
         elif delay is None:
             self._release_later(batch, *_OUTAGE_BACKOFF_SECONDS)
@@ -275,12 +275,12 @@ class Worker:
         """Passes jobs to the database in order, and releases the batch."""
         backoffs = []
         for job in batch:
-            if job.done or job.handover is None:
+            if job.done or job.deferral is None:
                 continue
             self._fail_on_timeout(session, batch, _Failure(no_response()))
             failure = None
             try:
-                outcome, attempts, text = await self._defer(session, job, job.handover)
+                outcome, attempts, text = await self._defer(session, job, job.deferral)
             except Exception as error:
                 failure = _Failure(error)
             if failure is not None:
@@ -293,19 +293,19 @@ class Worker:
             if outcome == "dead":
                 letter = DeadLetter(message=job.message, attempts=attempts, error=text)
                 await self._report_dead_letter(session, batch, letter)
-            elif outcome == "waiting" and job.handover.retry is not None:
-                backoffs.append(job.handover.retry)
-                if job.handover.uses_attempt:
+            elif outcome == "waiting" and job.deferral.retry is not None:
+                backoffs.append(job.deferral.retry)
+                if job.deferral.uses_attempt:
                     self._state.metrics.count("retries")
-            elif outcome == "done" and job.handover.error is None and not job.deferred:
+            elif outcome == "done" and job.deferral.error is None and not job.deferred:
                 self._state.metrics.count("duplicates")
         lane_ended = self._scheduler.release(batch)
         if batch[0].deferred or backoffs:
             self._queue.released(lane_ended, backoffs)
 
-    async def _defer(self, session: Session, job: Job, handover: Handover) -> tuple[str, int, str]:
+    async def _defer(self, session: Session, job: Job, deferral: Deferral) -> tuple[str, int, str]:
         async def attempt(encoding: str) -> tuple[str, int, str]:
-            deferring = defer(self._settings, job, handover, encoding, self._state.has_queue)
+            deferring = defer(self._settings, job, deferral, encoding, self._state.has_queue)
             [[(outcome, attempts, error)]] = await session.transaction(self._seconds, deferring)
             return to_text(outcome) or "", int(attempts or 0), to_text(error) or ""
 

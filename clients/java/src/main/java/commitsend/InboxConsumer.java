@@ -14,12 +14,12 @@ import java.util.function.Consumer;
  * fails.
  */
 public final class InboxConsumer implements AutoCloseable {
-  final Session session;
+  final State state;
   private final Thread reader;
 
   private InboxConsumer(Settings settings, Source source) {
-    session = new Session(settings, source.inboxUrl == null);
-    Source actual = session.hasBroker ? source : new QueueSource();
+    state = new State(settings, source.inboxUrl == null);
+    Source actual = state.hasBroker ? source : new QueueSource();
     reader = settings.daemons("reader").newThread(() -> read(actual));
     reader.setDaemon(false);
   }
@@ -36,12 +36,12 @@ public final class InboxConsumer implements AutoCloseable {
 
   /** Returns false once the consumer is closed or has failed. */
   public boolean isRunning() {
-    return !session.stop.isSet();
+    return !state.stop.isSet();
   }
 
   /** Returns the consumer's state, for a health check. It does not block. */
   public ConsumerHealth health() {
-    return session.health();
+    return state.health();
   }
 
   /**
@@ -51,15 +51,15 @@ public final class InboxConsumer implements AutoCloseable {
    */
   public void await() throws InterruptedException {
     reader.join();
-    if (session.stop.error() != null) {
-      throw new ConsumerException(session.settings.inbox().consumer, session.stop.error());
+    if (state.stop.error() != null) {
+      throw new ConsumerException(state.settings.inbox().consumer, state.stop.error());
     }
   }
 
   /** Stops fetching, waits for running handlers, acknowledges their messages and disconnects. */
   @Override
   public void close() {
-    session.stop.set();
+    state.stop.set();
     try {
       reader.join();
     } catch (InterruptedException e) {
@@ -74,21 +74,21 @@ public final class InboxConsumer implements AutoCloseable {
       reader.start();
       return;
     }
-    boolean getsAll = !session.hasBroker && source.topics().isEmpty();
-    var subscriber = new Subscriber(session, getsAll ? null : Set.copyOf(source.topics()));
+    boolean getsAll = !state.hasBroker && source.topics().isEmpty();
+    var subscriber = new Subscriber(state, getsAll ? null : Set.copyOf(source.topics()));
     subscriber.endsWithTest = false;
     test.deliveries.subscribers.add(subscriber);
-    session.fetched = true;
+    state.fetched = true;
   }
 
   private void read(Source source) {
     try {
-      session.run(source);
+      state.run(source);
     } catch (InterruptedException e) {
       Thread.currentThread().interrupt();
     }
-    if (session.stop.error() != null) {
-      session.settings.error("stopped by an error", session.stop.error());
+    if (state.stop.error() != null) {
+      state.settings.error("stopped by an error", state.stop.error());
     }
   }
 

@@ -19,11 +19,11 @@ final class KafkaPositions {
   private static final Duration TIMEOUT = Duration.ofSeconds(10);
   private static final String BY_DURATION = "by_duration:";
 
-  private final Session session;
+  private final State state;
   private final String policy;
 
-  KafkaPositions(Session session, String policy) {
-    this.session = session;
+  KafkaPositions(State state, String policy) {
+    this.state = state;
     this.policy = policy.trim().toLowerCase(Locale.ROOT);
     if (!this.policy.matches("earliest|latest|none|" + BY_DURATION + ".+")) {
       throw new IllegalArgumentException(
@@ -40,7 +40,7 @@ final class KafkaPositions {
       for (var first : client.beginningOffsets(rejected.partitions(), TIMEOUT).entrySet()) {
         long lost = first.getValue() - rejected.offsetOutOfRangePartitions().get(first.getKey());
         if (lost > 0) {
-          session.offsetsLost("partition " + first.getKey(), lost);
+          state.offsetsLost("partition " + first.getKey(), lost);
           offsets.put(first.getKey(), first.getValue());
         }
       }
@@ -52,7 +52,7 @@ final class KafkaPositions {
           throw error;
         }
         if (error instanceof OffsetOutOfRangeException) {
-          session.settings.warn("partition " + name + " restarts at \"" + policy + "\"", error);
+          state.settings.warn("partition " + name + " restarts at \"" + policy + "\"", error);
         }
         reset(client, name);
       }

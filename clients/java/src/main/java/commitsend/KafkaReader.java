@@ -43,7 +43,7 @@ final class KafkaReader implements ConsumerRebalanceListener {
   /** The limit on the size of unfinished records. Each assigned partition gets an equal share. */
   private static final long MAX_BYTES = 64L << 20;
 
-  private final Session session;
+  private final State state;
   private final Map<String, Object> properties;
   private final List<String> topics;
   private final KafkaPositions positions;
@@ -56,21 +56,21 @@ final class KafkaReader implements ConsumerRebalanceListener {
   private long lastResponse;
   private boolean silent;
 
-  KafkaReader(Session session, Map<String, Object> properties, List<String> topics) {
-    this.session = session;
+  KafkaReader(State state, Map<String, Object> properties, List<String> topics) {
+    this.state = state;
     this.topics = topics;
     this.properties = new HashMap<>(properties);
-    this.properties.put("group.id", session.settings.inbox().consumer);
+    this.properties.put("group.id", state.settings.inbox().consumer);
     this.properties.put("enable.auto.commit", "false");
-    positions = new KafkaPositions(session, properties.get("auto.offset.reset").toString());
+    positions = new KafkaPositions(state, properties.get("auto.offset.reset").toString());
     this.properties.put("auto.offset.reset", "none");
     // One poll can exceed maxPending by this many records.
-    int perPoll = Math.max(1, Math.min(500, session.settings.maxPending() / 4));
+    int perPoll = Math.max(1, Math.min(500, state.settings.maxPending() / 4));
     this.properties.putIfAbsent("max.poll.records", perPoll);
   }
 
   void run() throws InterruptedException {
-    while (!session.stop.isSet()) {
+    while (!state.stop.isSet()) {
       client = null;
       try {
         consume();
@@ -78,7 +78,7 @@ final class KafkaReader implements ConsumerRebalanceListener {
         if (isFatal(e)) {
           throw e;
         }
-        session.awaitResubscription("cannot read from Kafka", e);
+        state.awaitResubscription("cannot read from Kafka", e);
       }
     }
   }
@@ -105,7 +105,7 @@ final class KafkaReader implements ConsumerRebalanceListener {
       lastResponse = System.nanoTime();
       Metric responseCount = responseCount();
       client.subscribe(topics, this);
-      while (!session.stop.isSet()) {
+      while (!state.stop.isSet()) {
         try {
           submit(client.poll(paused ? POLL_WHILE_PAUSED : POLL));
           applyBackpressure();
@@ -119,7 +119,7 @@ final class KafkaReader implements ConsumerRebalanceListener {
           positions.repair(client, e);
         }
       }
-      session.dispatcher.drain();
+      state.scheduler.drain();
     } finally {
       onPartitionsRevoked(List.copyOf(partitions.keySet()));
       client.close(COMMIT_TIMEOUT);
@@ -130,7 +130,7 @@ final class KafkaReader implements ConsumerRebalanceListener {
   public void onPartitionsAssigned(Collection<TopicPartition> assigned) {
     assigned.forEach(name -> partitions.putIfAbsent(name, new Partition()));
     joined = true;
-    session.sourceAvailable();
+    state.sourceAvailable();
   }
 
   /** Does not wait for running handlers: the next owner's claim waits for their transactions. */
@@ -149,13 +149,13 @@ final class KafkaReader implements ConsumerRebalanceListener {
         client.commitSync(offsets, COMMIT_TIMEOUT);
       }
     } catch (KafkaException e) {
-      session.settings.warn("cannot commit offsets; the inbox will skip the duplicates", e);
+      state.settings.warn("cannot commit offsets; the inbox will skip the duplicates", e);
     }
   }
 
   @Override
   public void onPartitionsLost(Collection<TopicPartition> lost) {
-    lost.forEach(name -> session.dispatcher.cancel(partitions.remove(name)));
+    lost.forEach(name -> state.scheduler.cancel(partitions.remove(name)));
   }
 
   private void submit(ConsumerRecords<byte[], byte[]> records) {
@@ -166,13 +166,13 @@ final class KafkaReader implements ConsumerRebalanceListener {
     for (TopicPartition name : records.partitions()) {
       Partition partition = partitions.get(name);
       for (ConsumerRecord<byte[], byte[]> record : records.records(name)) {
-        Envelope envelope = open(record, session.settings.idHeader());
+        Envelope envelope = open(record, state.settings.idHeader());
         partition.add(envelope);
         jobs.add(new Job(envelope, partition, () -> partition.finish(envelope)));
       }
     }
-    session.dispatcher.submit(jobs);
-    session.sourceFetched();
+    state.scheduler.submit(jobs);
+    state.sourceFetched();
   }
 
   static Envelope open(ConsumerRecord<byte[], byte[]> record, String idHeader) {
@@ -205,11 +205,11 @@ final class KafkaReader implements ConsumerRebalanceListener {
   private void applyBackpressure() {
     var full = new ArrayList<TopicPartition>();
     var open = new ArrayList<TopicPartition>();
-    int limit = session.settings.maxPending();
+    int limit = state.settings.maxPending();
     boolean allFull = partitions.values().stream().mapToInt(Partition::size).sum() >= limit;
     partitions.forEach(
-        (name, state) ->
-            (allFull || state.isFull(limit, partitions.size()) ? full : open).add(name));
+        (name, assigned) ->
+            (allFull || assigned.isFull(limit, partitions.size()) ? full : open).add(name));
     client.pause(full);
     client.resume(open);
     paused = !full.isEmpty();
@@ -234,11 +234,11 @@ final class KafkaReader implements ConsumerRebalanceListener {
       lastResponse = System.nanoTime();
       silent = false;
       if (joined) {
-        session.sourceAvailable();
+        state.sourceAvailable();
       }
     } else if (!silent && System.nanoTime() - lastResponse > SILENCE.toNanos()) {
       silent = true;
-      session.sourceUnavailable("no response from Kafka for " + SILENCE.toSeconds() + " s");
+      state.sourceUnavailable("no response from Kafka for " + SILENCE.toSeconds() + " s");
     }
   }
 
@@ -276,9 +276,9 @@ final class KafkaReader implements ConsumerRebalanceListener {
         followPosition(partition.getKey(), partition.getValue());
       }
     }
-    session.waiting = known && !partitions.isEmpty() ? total : null;
+    state.waiting = known && !partitions.isEmpty() ? total : null;
     if (known && total == 0) {
-      session.sourceFetched();
+      state.sourceFetched();
     }
   }
 

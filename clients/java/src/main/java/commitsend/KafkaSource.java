@@ -66,8 +66,8 @@ public final class KafkaSource extends Source {
   }
 
   @Override
-  void read(Session session) throws InterruptedException {
-    new KafkaReader(session, properties, topics).run();
+  void read(State state) throws InterruptedException {
+    new KafkaReader(state, properties, topics).run();
   }
 
   @Override

@@ -14,42 +14,42 @@ final class Maintenance {
   private static final Duration STOP_TIMEOUT = Duration.ofSeconds(5);
 
   final Queue queue;
-  private final Session session;
+  private final State state;
   private final Settings settings;
   private final ConsumerDatabase database;
   private final ScheduledThreadPoolExecutor timer;
   private final AtomicLong unreportedLoss = new AtomicLong();
   private boolean started;
 
-  Maintenance(Session session) {
-    this.session = session;
-    settings = session.settings;
-    database = session.database;
+  Maintenance(State state) {
+    this.state = state;
+    settings = state.settings;
+    database = state.database;
     timer =
         new ScheduledThreadPoolExecutor(
             1, settings.daemons("maintenance"), new ThreadPoolExecutor.DiscardPolicy());
     timer.setExecuteExistingDelayedTasksAfterShutdownPolicy(false);
     timer.setRemoveOnCancelPolicy(true);
-    queue = new Queue(session, timer);
+    queue = new Queue(state, timer);
   }
 
   /** Waits until the database works and knows of this process, or the consumer stops. */
   void start() throws InterruptedException {
     for (int failures = 1; !started; failures++) {
       database.awaitAvailable();
-      if (session.stop.isSet()) {
+      if (state.stop.isSet()) {
         return;
       }
       try {
         queue.checkSchema();
-        if (session.stop.isSet()) {
+        if (state.stop.isSet()) {
           return;
         }
         heartbeat("start", false);
         started = true;
       } catch (SQLException | RuntimeException e) {
         database.failed("cannot record the start of this process", e);
-        session.stop.pauseAfterOutage(failures);
+        state.stop.pauseAfterOutage(failures);
       }
     }
     long interval = Math.max(1, Backoff.millis(settings.reportInterval()));
@@ -62,7 +62,7 @@ final class Maintenance {
 
   /** A consumer that an error stopped does not sign off, so that its restarts are counted. */
   void stop() throws InterruptedException {
-    if (started && session.stop.error() == null) {
+    if (started && state.stop.error() == null) {
       timer.execute(this::signOff);
     }
     timer.shutdown();
@@ -81,13 +81,13 @@ final class Maintenance {
   }
 
   private void report() {
-    if (database.isUnavailable() || session.stop.isSet()) {
+    if (database.isUnavailable() || state.stop.isSet()) {
       return;
     }
-    boolean fetched = session.fetched;
+    boolean fetched = state.fetched;
     try {
       try {
-        heartbeat(session.dispatcher.takeProgress() && fetched ? "progress" : "alive", fetched);
+        heartbeat(state.scheduler.takeProgress() && fetched ? "progress" : "alive", fetched);
       } catch (SQLException | RuntimeException e) {
         database.failed("cannot report progress", e);
       }
@@ -112,13 +112,13 @@ final class Maintenance {
 
   private void heartbeat(String event, boolean withBacklog) throws SQLException {
     long lost = unreportedLoss.get();
-    Instant oldest = session.dispatcher.oldest();
-    session.worker.careful =
+    Instant oldest = state.scheduler.oldest();
+    state.worker.careful =
         database.query(
             tx -> {
               if (withBacklog) {
-                Instant since = oldest != null ? oldest : session.unreadableSince;
-                database.functions.report(tx, since, session.waiting);
+                Instant since = oldest != null ? oldest : state.unreadableSince;
+                database.functions.report(tx, since, state.waiting);
               }
               return database.functions.heartbeat(tx, event, lost);
             });

@@ -24,7 +24,7 @@ final class Queue {
   /** Further retries wait for the next fetch, so memory does not grow with the failing keys. */
   private static final int BACKOFFS_MAX = 1024;
 
-  private final Session session;
+  private final State state;
   private final ConsumerDatabase database;
   private final ScheduledExecutorService timer;
   private final int capacity;
@@ -44,11 +44,11 @@ final class Queue {
 
   private long plannedAt;
 
-  Queue(Session session, ScheduledExecutorService timer) {
-    this.session = session;
+  Queue(State state, ScheduledExecutorService timer) {
+    this.state = state;
     this.timer = timer;
-    database = session.database;
-    Settings settings = session.settings;
+    database = state.database;
+    Settings settings = state.settings;
     long inFlight =
         settings.batchSize() == 1 ? 0 : (long) settings.workers() * settings.batchSize();
     capacity = (int) Math.min(Math.max(CAPACITY_MIN, 2 * inFlight), CAPACITY_MAX);
@@ -68,12 +68,12 @@ final class Queue {
       }
       String problem = "inbox_fetch is missing from the schema, or this login may not call it";
       String hint = ". Hint: run outbox migrate, then restart the consumer";
-      if (session.hasBroker) {
-        session.settings.warn(problem + ", so many failing keys can stall the others" + hint);
+      if (state.hasBroker) {
+        state.settings.warn(problem + ", so many failing keys can stall the others" + hint);
       } else {
         var error = new IllegalStateException(problem + hint);
         error.addSuppressed(e);
-        session.stop.fail(error);
+        state.stop.fail(error);
       }
     }
   }
@@ -135,7 +135,7 @@ final class Queue {
     }
     try {
       try {
-        if (!database.isUnavailable() || !session.stop.isSet() && database.probe()) {
+        if (!database.isUnavailable() || !state.stop.isSet() && database.probe()) {
           fetch();
         }
       } catch (SQLException | RuntimeException e) {
@@ -144,7 +144,7 @@ final class Queue {
     } catch (InterruptedException e) {
       Thread.currentThread().interrupt();
     } catch (Error e) {
-      session.stop.fail(e);
+      state.stop.fail(e);
     }
     synchronized (this) {
       plan(dueAt());
@@ -155,7 +155,7 @@ final class Queue {
     InboxFunctions functions = database.functions;
     int room = room();
     // Read before the call, because a job that finishes meanwhile leaves an outdated row.
-    Set<String> held = session.dispatcher.heldLanes();
+    Set<String> held = state.scheduler.heldLanes();
     List<InboxFunctions.QueueRow> rows = List.of();
     if (functions.hasQueue) {
       rows = database.query(tx -> functions.fetch(tx, held, room));
@@ -168,10 +168,10 @@ final class Queue {
         jobs.add(open(row));
       }
     }
-    session.dispatcher.submit(jobs);
+    state.scheduler.submit(jobs);
     pace(room, jobs.size());
-    if (!session.hasBroker) {
-      session.sourceFetched();
+    if (!state.hasBroker) {
+      state.sourceFetched();
     }
   }
 
@@ -198,7 +198,7 @@ final class Queue {
     }
     if (database.functions.hasQueue && returned * 4 >= asked) {
       pause = 0;
-    } else if (!session.hasBroker) {
+    } else if (!state.hasBroker) {
       pause = Math.min(pause, Math.min(Math.max((now() - rowsAt) / 8, SOON_MILLIS), IDLE_MILLIS));
     }
   }
@@ -212,15 +212,15 @@ final class Queue {
 
   /** Returns the number of rows to ask for. */
   private int room() {
-    Scheduler.Held held = session.dispatcher.held();
-    if (session.stop.isSet() || held.bytes() > BYTES_MAX) {
+    Scheduler.Held held = state.scheduler.held();
+    if (state.stop.isSet() || held.bytes() > BYTES_MAX) {
       return 0;
     }
     if (held.jobs() <= capacity / 2) {
       return capacity - held.jobs();
     }
     // A few slow keys must not keep the other workers idle.
-    return held.lanes() < session.settings.workers() ? capacity / 2 : 0;
+    return held.lanes() < state.settings.workers() ? capacity / 2 : 0;
   }
 
   private long now() {

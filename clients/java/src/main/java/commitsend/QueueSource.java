@@ -7,8 +7,8 @@ final class QueueSource extends Source {
   }
 
   @Override
-  void read(Session session) throws InterruptedException {
-    session.settings.info("has no broker, and reads only its queue in the database");
-    session.stop.await();
+  void read(State state) throws InterruptedException {
+    state.settings.info("has no broker, and reads only its queue in the database");
+    state.stop.await();
   }
 }

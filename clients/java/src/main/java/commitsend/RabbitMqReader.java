@@ -47,18 +47,18 @@ final class RabbitMqReader {
   /** After this long without a delivery, the queue is empty or this consumer is the standby. */
   private static final long QUIET_NANOS = TimeUnit.SECONDS.toNanos(1);
 
-  private final Session session;
+  private final State state;
   private final String queue;
   private final int prefetch;
   private final ConnectionFactory factory = new ConnectionFactory();
   private final List<Address> addresses;
 
   RabbitMqReader(
-      Session session, Url url, String queue, int prefetch, Consumer<ConnectionFactory> customizer)
+      State state, Url url, String queue, int prefetch, Consumer<ConnectionFactory> customizer)
       throws IOException, GeneralSecurityException {
-    this.session = session;
+    this.state = state;
     this.queue = queue;
-    this.prefetch = Math.min(prefetch, session.settings.maxPending());
+    this.prefetch = Math.min(prefetch, state.settings.maxPending());
     boolean tls = url.scheme.equals("amqps") || url.options.containsKey("ca");
     addresses = url.hosts(tls ? 5671 : 5672).stream().map(Address::parseAddress).toList();
     if (tls) {
@@ -82,14 +82,14 @@ final class RabbitMqReader {
   }
 
   void run() throws Exception {
-    while (!session.stop.isSet()) {
+    while (!state.stop.isSet()) {
       try {
         consume();
       } catch (IOException | TimeoutException | ShutdownSignalException e) {
         if (Errors.causes(e).anyMatch(RabbitMqReader::isDenied)) {
           throw e;
         }
-        session.awaitResubscription("cannot read RabbitMQ queue \"" + queue + "\"", e);
+        state.awaitResubscription("cannot read RabbitMQ queue \"" + queue + "\"", e);
       }
     }
   }
@@ -105,7 +105,7 @@ final class RabbitMqReader {
   }
 
   private void consume() throws IOException, TimeoutException, InterruptedException {
-    Connection connection = factory.newConnection(addresses, session.settings.inbox().consumer);
+    Connection connection = factory.newConnection(addresses, state.settings.inbox().consumer);
     try {
       Channel channel = connection.createChannel();
       channel.basicQos(prefetch);
@@ -114,9 +114,9 @@ final class RabbitMqReader {
       var cancelled = new AtomicBoolean();
       channel.basicConsume(
           queue, false, (tag, delivery) -> deliveries.add(delivery), tag -> cancelled.set(true));
-      session.sourceAvailable();
+      state.sourceAvailable();
       long subscribed = System.nanoTime();
-      while (!session.stop.isSet()) {
+      while (!state.stop.isSet()) {
         if (!channel.isOpen()) {
           throw channel.getCloseReason();
         }
@@ -127,24 +127,24 @@ final class RabbitMqReader {
         if (first != null) {
           var arrived = new ArrayList<>(List.of(first));
           deliveries.drainTo(arrived);
-          session.dispatcher.submit(arrived.stream().map(one -> job(one, channel)).toList());
-          session.sourceFetched();
-        } else if (!session.fetched && System.nanoTime() - subscribed > QUIET_NANOS) {
-          session.sourceFetched();
+          state.scheduler.submit(arrived.stream().map(one -> job(one, channel)).toList());
+          state.sourceFetched();
+        } else if (!state.fetched && System.nanoTime() - subscribed > QUIET_NANOS) {
+          state.sourceFetched();
         }
       }
-      session.dispatcher.drain();
+      state.scheduler.drain();
       // Closing the channel first makes the broker process the last acknowledgements.
       channel.abort();
     } finally {
-      session.dispatcher.cancel(connection);
+      state.scheduler.cancel(connection);
       connection.abort(CLOSE_TIMEOUT_MILLIS);
     }
   }
 
   private Job job(Delivery delivery, Channel channel) {
     long tag = delivery.getEnvelope().getDeliveryTag();
-    Envelope envelope = open(delivery, queue, session.settings.idHeader());
+    Envelope envelope = open(delivery, queue, state.settings.idHeader());
     var job = new Job(envelope, channel.getConnection(), () -> acknowledge(channel, tag));
     Map<String, Object> headers = delivery.getProperties().getHeaders();
     if (headers != null
@@ -159,7 +159,7 @@ final class RabbitMqReader {
     try {
       channel.basicAck(tag, false);
     } catch (IOException | ShutdownSignalException e) {
-      session.settings.warn("cannot acknowledge a message; the inbox will skip the duplicate", e);
+      state.settings.warn("cannot acknowledge a message; the inbox will skip the duplicate", e);
     }
   }
 

@@ -78,7 +78,7 @@ public final class RabbitMqSource extends Source {
   }
 
   @Override
-  void read(Session session) throws Exception {
-    new RabbitMqReader(session, url, queue, prefetch, customizer).run();
+  void read(State state) throws Exception {
+    new RabbitMqReader(state, url, queue, prefetch, customizer).run();
   }
 }

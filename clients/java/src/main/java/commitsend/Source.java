@@ -45,7 +45,7 @@ public abstract class Source {
    * Submits messages until the stop signal, then drains the scheduler and acknowledges what it
    * finished. Throws only errors that reconnecting cannot fix.
    */
-  abstract void read(Session session) throws Exception;
+  abstract void read(State state) throws Exception;
 
   /** Returns the topics that it reads, as far as it knows them. */
   List<String> topics() {

@@ -24,7 +24,7 @@ final class Subscriber {
   final Set<String> topics;
 
   /** The application's consumer that has this handler, or null. */
-  final Session consumer;
+  final State consumer;
 
   final Set<UUID> delivered = new HashSet<>();
   final Map<UUID, Integer> failures = new HashMap<>();
@@ -32,14 +32,14 @@ final class Subscriber {
   /** Whether it ends with the test, as all do but the consumers that subscribed themselves. */
   boolean endsWithTest = true;
 
-  Subscriber(BatchHandler handler, int batchSize, Set<String> topics, Session consumer) {
+  Subscriber(BatchHandler handler, int batchSize, Set<String> topics, State consumer) {
     this.handler = Objects.requireNonNull(handler, "handler");
     this.batchSize = batchSize;
     this.topics = topics;
     this.consumer = consumer;
   }
 
-  Subscriber(Session consumer, Set<String> topics) {
+  Subscriber(State consumer, Set<String> topics) {
     this(consumer.settings.handler(), consumer.settings.batchSize(), topics, consumer);
   }
 

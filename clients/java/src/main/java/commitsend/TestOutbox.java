@@ -83,7 +83,7 @@ public sealed class TestOutbox permits FakeOutbox {
    * consumer without a broker then gets only these topics, instead of all.
    */
   public TestOutbox subscribe(InboxConsumer consumer, String... topics) {
-    return add(new Subscriber(consumer.session, topics(topics)));
+    return add(new Subscriber(consumer.state, topics(topics)));
   }
 
   /** Adds a subscriber that gets up to 256 due messages in one call. Returns this. */

@@ -10,7 +10,7 @@ import java.util.concurrent.CompletableFuture;
 
 /** Stands in for a broker. The shared scenarios test the real ones. */
 final class MemorySource extends Source {
-  private final CompletableFuture<Session> session = new CompletableFuture<>();
+  private final CompletableFuture<State> state = new CompletableFuture<>();
   private Object owner = new Object();
 
   InboxConsumer.Builder builder(Inbox inbox) {
@@ -18,9 +18,9 @@ final class MemorySource extends Source {
   }
 
   @Override
-  void read(Session started) throws InterruptedException {
+  void read(State started) throws InterruptedException {
     started.sourceFetched();
-    session.complete(started);
+    state.complete(started);
     while (!started.stop.isSet()) {
       started.stop.pauseAfterOutage(10);
     }
@@ -39,12 +39,12 @@ final class MemorySource extends Source {
     envelope.time = Instant.now();
     var acknowledged = new CompletableFuture<Void>();
     var job = new Job(envelope, owner, () -> acknowledged.complete(null));
-    session.join().dispatcher.submit(List.of(job));
+    state.join().scheduler.submit(List.of(job));
     return acknowledged;
   }
 
   void rebalance() {
-    session.join().dispatcher.cancel(owner);
+    state.join().scheduler.cancel(owner);
     owner = new Object();
   }
 

@@ -70,8 +70,8 @@ class QueueTest {
     FakeOutbox fake = FakeOutbox.start();
     try (fake;
         var consumer = InboxConsumer.builder(inbox).start((message, tx) -> {})) {
-      consumer.session.database.functions.hasQueue = true;
-      return consumer.session.database;
+      consumer.state.database.functions.hasQueue = true;
+      return consumer.state.database;
     }
   }
 
@@ -164,7 +164,7 @@ class QueueTest {
       assertEquals("slow0#1", calls.take());
       fill("other", 1);
       assertEquals("other0#1", calls.take());
-      consumer.session.stop.set();
+      consumer.state.stop.set();
       closing.complete(null);
     }
     ConsumerDatabase other = bystander();
@@ -187,7 +187,7 @@ class QueueTest {
     var builder = InboxConsumer.builder(inbox).workers(1).onDead(OnDead.BLOCK_KEY);
     try (var consumer = builder.onDeadLetter(blocked::complete).startBatch(handler)) {
       blocked.join();
-      Database.until(() -> consumer.session.dispatcher.held().jobs() == 0);
+      Database.until(() -> consumer.state.scheduler.held().jobs() == 0);
     }
     assertEquals(List.of("1"), column("attempts", "inbox_dead"));
     assertEquals(List.of("0", "1"), column("attempts", "inbox_deferred"));
@@ -235,7 +235,7 @@ class QueueTest {
         assertEquals("serializable", calls.take());
         assertEquals(
             List.of("read committed"),
-            consumer.session.database.query(tx -> Server.column(tx, level)));
+            consumer.state.database.query(tx -> Server.column(tx, level)));
       }
     }
   }

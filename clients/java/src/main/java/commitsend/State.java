@@ -4,13 +4,13 @@ import java.time.Instant;
 import java.util.List;
 
 /** The parts of a running consumer, and the state that its source reports. */
-final class Session {
+final class State {
   final Settings settings;
   final boolean hasBroker;
   final StopSignal stop = new StopSignal();
   final ConsumerDatabase database;
   final Worker worker;
-  final Scheduler dispatcher;
+  final Scheduler scheduler;
   private final Maintenance maintenance;
 
   /** The first fetch has returned, or the source knows that it has nothing to read. */
@@ -24,12 +24,12 @@ final class Session {
 
   private int failures;
 
-  Session(Settings settings, boolean hasBroker) {
+  State(Settings settings, boolean hasBroker) {
     this.settings = settings;
     this.hasBroker = hasBroker;
     database = new ConsumerDatabase(settings, stop);
     worker = new Worker(settings, database);
-    dispatcher = new Scheduler(settings, worker, stop, this::released);
+    scheduler = new Scheduler(settings, worker, stop, this::released);
     maintenance = new Maintenance(this);
   }
 
@@ -37,7 +37,7 @@ final class Session {
   void run(Source source) throws InterruptedException {
     try {
       maintenance.start();
-      dispatcher.start();
+      scheduler.start();
       if (!stop.isSet()) {
         source.read(this);
       }
@@ -45,7 +45,7 @@ final class Session {
       stop.fail(e);
     }
     try {
-      dispatcher.drain();
+      scheduler.drain();
     } finally {
       maintenance.stop();
     }
