@@ -72,7 +72,7 @@ impl UnsharedStore {
 /// What to do about an embedded store that is not there yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IfMissing {
-    /// Create it. Only this machine's processes use it, so nothing else would.
+    /// Create it, because an embedded store has no separate setup step.
     Create,
     /// Fail, because an operator's query must not leave an empty store behind.
     Fail,

@@ -23,7 +23,7 @@ const REQUEST_BYTES_MAX: usize = 256 * 1024;
 /// Requests to one queue or topic at a time.
 const REQUESTS: usize = 16;
 
-/// Queues or topics behind the port.
+/// The `Broker` for SQS queues or SNS topics.
 pub struct Amazon {
     options: Options,
     service: Box<dyn Service>,

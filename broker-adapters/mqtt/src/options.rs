@@ -25,7 +25,7 @@ pub struct Options {
     pub qos: QoS,
     /// Whether the server keeps each topic's last message.
     pub retain: bool,
-    /// Whether a message that nobody subscribes to is held.
+    /// Whether a message without subscribers is held.
     pub holds_unrouted: bool,
     /// Seconds between pings on an idle connection.
     pub keep_alive: u16,

@@ -106,7 +106,7 @@ pub struct ReceivedMessage {
 
 impl Call for Pull {
     const PATH: &'static str = "/google.pubsub.v1.Subscriber/Pull";
-    /// It waits for messages as long as any call may take.
+    /// A pull can wait all of `TIME_MAX` for messages, so allow 5 s more.
     const SILENCE_MAX: Duration = TIME_MAX.saturating_add(Duration::from_secs(5));
     type Answer = Pulled;
 }

@@ -129,8 +129,8 @@ fn short(what: &str, text: impl Into<String>) -> Result<ShortString, String> {
         .map_err(|_| format!("{what} {shown:?}… exceeds AMQP's limit of 255 bytes"))
 }
 
-/// What came out of `queue`. A message of another producer is known by its `message_id`, if it has
-/// one.
+/// Decodes a delivery from `queue`. Another producer's message is identified by its `message_id`,
+/// if it has one.
 pub fn opened(delivery: Delivery, queue: &str) -> Opened {
     let properties = delivery.properties;
     let headers = properties.headers().iter().flat_map(FieldTable::inner);

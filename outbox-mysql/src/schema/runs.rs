@@ -100,7 +100,7 @@ pub(crate) async fn first(
 
 /// Returns the first seq of a message that was created at or after `time`, or the next free seq.
 pub(crate) async fn first_since(db: &mut Db, time: DateTime<Utc>) -> Result<Seq, StoreError> {
-    // A long transaction's message is older than its neighbours, so the search goes by the runs.
+    // `created_at` is not in seq order after a long transaction, so search `sequenced_at` first.
     let last = last_seq(db).await?;
     let from = search(db, "r.sequenced_at", time, last).await?;
     let found = first(db, from, sql!("m.created_at >= {time}", time)).await?;

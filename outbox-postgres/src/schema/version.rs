@@ -102,7 +102,7 @@ pub(crate) async fn reject_untrusted_objects(
     };
     let owner: Option<String> = row.try_get(1).or_store(context)?;
     Err(match owner {
-        // Only release 3d6b46d used this role, and nobody can log in as it.
+        // Only release 3d6b46d used this role, and it cannot log in.
         Some(owner) if owner == "outbox_maintainer" => StoreError::Schema {
             problem: format!(
                 "schema {schema:?} is older than this binary's version {}: {thing} still belongs \

@@ -50,8 +50,8 @@ const MESSAGES: &str = concat!(
      WHERE m.seq IN (SELECT value FROM json_each(?1)) ORDER BY m.seq"
 );
 
-/// The latest 200 failed attempts, then when each destination passed the message: out of turn, or
-/// else with its cursor.
+/// Selects a message's latest 200 failed attempts, and when each destination finished with it: by a
+/// retry or resend, or else when its cursor passed.
 const EVENTS: &str = "SELECT * FROM (SELECT d.name, a.failed_at, a.number, a.error \
          FROM outbox_destination d CROSS JOIN outbox_attempt a \
          WHERE a.destination = d.name AND a.seq = ?1 ORDER BY a.failed_at DESC LIMIT 200) \

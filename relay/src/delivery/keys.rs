@@ -97,8 +97,8 @@ impl Keys {
         self.rows.contains_key(key)
     }
 
-    /// Returns whether a new message of `key` must be parked. It need not if all that is parked is
-    /// in memory, where it can queue after those jobs.
+    /// Returns whether a new message of `key` must be parked: the key has a blocker, a marker, or
+    /// parked rows that are not in memory. Otherwise it can queue after the key's jobs.
     pub(crate) fn parks(&self, key: &KeyRef) -> bool {
         let waits = |rows: &Rows| rows.blockers > 0 || rows.parked > rows.loaded;
         self.rows.get(key).is_some_and(waits) || self.markers.contains_key(key)

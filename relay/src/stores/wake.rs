@@ -274,7 +274,7 @@ impl Wake<'_> {
     }
 }
 
-/// Decides when a wake ends.
+/// Decides when an awake store goes back to sleep.
 struct Ending<'a> {
     wake: &'a Wake<'a>,
     slots: &'a [Slot<'a>; 2],

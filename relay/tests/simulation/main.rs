@@ -31,7 +31,7 @@ use panics::without_panic;
 use plan::Plan;
 use run::run;
 
-/// Seeds of the core.
+/// The number of seeds that the suite `core` runs.
 const SEEDS: u64 = 60;
 
 fn setting(name: &str) -> Option<u64> {

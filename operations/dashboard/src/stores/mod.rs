@@ -144,7 +144,7 @@ impl Many {
         board
     }
 
-    /// Passes the board to `read`, and keeps the sweep running.
+    /// Passes the summaries of all stores to `read`, and keeps their background refresh running.
     pub fn watch<T>(&self, read: impl FnOnce(&mut Board) -> T) -> T {
         let mut board = self.board();
         board.watch();

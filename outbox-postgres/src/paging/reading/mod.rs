@@ -470,7 +470,7 @@ impl Reading {
         }
     }
 
-    /// Records that transaction `xid` has committed that state.
+    /// Records that the settle in transaction `xid` has committed.
     pub(crate) fn settled(&mut self, xid: u64) {
         self.gaps.stored(xid);
     }

@@ -15,7 +15,7 @@ pub(crate) struct Budget {
     full_page: PageLimit,
     /// Each destination that holds pages holds a clone.
     paging: Arc<()>,
-    /// The polls of each awake store hold a clone.
+    /// Counts the awake stores: each holds a clone.
     pub polling: Arc<()>,
 }
 

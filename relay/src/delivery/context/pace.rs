@@ -17,8 +17,8 @@ use crate::runtime::signal::Signal;
 /// The resolution of tokio's timers.
 const TIMER_TICK: Duration = Duration::from_millis(1);
 
-/// A store polls at most once in this time for each store that is awake. That bounds the polls of
-/// a process to 5,000 a second, and adds 2 ms of latency with ten stores.
+/// A store's minimum poll interval is this times the number of awake stores. That bounds the polls
+/// of a process to 5,000 a second, and adds 2 ms of latency with ten stores.
 const POLL_SPACING: Duration = Duration::from_micros(200);
 
 /// Backoff of the poll: quick while there is traffic, slow when there is none.

@@ -13,7 +13,7 @@ use crate::trial::Trial;
 /// One way to break a promise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Scenario {
-    /// One transaction enqueues 3,000 messages of one key over 6 s, while nobody else writes.
+    /// One transaction enqueues 3,000 messages of one key over 6 s, with no other writer.
     SlowTransaction,
     /// 24 transactions with 3,000 messages each are in flight together.
     BulkFlight,

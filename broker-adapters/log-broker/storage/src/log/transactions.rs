@@ -38,8 +38,8 @@ impl Log {
         user: Option<&Arc<str>>,
         files: impl FnOnce(&Transaction) -> usize,
     ) -> CommitTurn {
-        // Two steps of one id never share a frame, so a queue of them would take a frame each and
-        // delay everyone else.
+        // Each request of one transactional id needs its own WAL frame. Admit one at a time, so
+        // that a queue of them cannot delay other writers.
         let alone = self.steps.take(id, 1).await;
         let (user, files) = {
             let tables = self.tables();

@@ -75,7 +75,7 @@ impl Writer {
             return self.wal.sync().map_err(|e| self.failure(e));
         }
         if self.maintenance.lacks_room(self.wal.position()) || self.lacks_files(group) {
-            // What was acknowledged early does not wait for the checkpoint.
+            // Sync first, so that acknowledged appends do not stay volatile during the checkpoint.
             self.wal.sync().map_err(|e| self.failure(e))?;
             self.maintenance.checkpoint()?;
         }

@@ -63,9 +63,9 @@ pub enum Attacker {
     Offsets,
     /// Ever new transactional ids, whose transactions stay open.
     Transactions,
-    /// Small batches that are large when they are opened, for a topic where somebody has to.
+    /// Small batches that expand greatly, for a topic that requires decompression.
     Bombs,
-    /// Fetches that wait for more than there can be, as long as can be said.
+    /// Fetches with an unreachable minimum size and the longest possible wait.
     Patient,
     /// Fetches that wait for thousands of partitions, and a record for one of them now and then.
     Watching,
@@ -75,9 +75,9 @@ pub enum Attacker {
     Wide,
     /// Reads everything from the start, again and again.
     Rereading,
-    /// Asks without a log-in until he is cut off, and is back at once.
+    /// Sends unauthenticated requests until it is disconnected, and reconnects at once.
     Asking,
-    /// Logs in without any right, and hangs up.
+    /// Logs in without any permission, and disconnects.
     Returning,
     /// Wrong passwords from hundreds of addresses.
     Scattered,
@@ -87,7 +87,7 @@ pub enum Attacker {
     Oversized,
     /// Hundreds of connections write nothing to thousands of partitions, and read no answer.
     Empty,
-    /// Connects from hundreds of addresses as fast as he can, and waits for no answer.
+    /// Connects from hundreds of addresses as fast as possible, without waiting for responses.
     Hailing,
 }
 

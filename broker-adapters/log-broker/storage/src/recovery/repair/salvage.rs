@@ -99,8 +99,8 @@ pub(super) fn salvage(read: Vec<u8>) -> Salvaged {
 }
 
 impl Salvaged {
-    /// Discards the metadata of offsets if it exceeds the log's limit, because it made the
-    /// checkpoint too large.
+    /// Discards the metadata strings of committed offsets if their total exceeds the limit, which
+    /// would make the checkpoint too large.
     pub fn shed(&mut self, lost: &mut Vec<String>) {
         let weigh = |c: &CommitRecord| weight::offset(&c.group, &c.topic, &c.offset.metadata);
         if self.groups.iter().map(weigh).sum::<usize>() <= GROUP_OFFSETS_BYTES_MAX {
