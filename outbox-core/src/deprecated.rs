@@ -17,7 +17,6 @@ pub type PublishError = Stopped;
 /// Where the broker stored a message. Convert it to an [`Outcome`] with `into()`.
 #[deprecated(note = "use `Outcome::Sent { duplicate }`")]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Receipt {
     /// The partition, queue or stream. The relay ignores it.
     pub partition: Option<i32>,
@@ -41,7 +40,6 @@ impl From<Receipt> for Outcome {
 #[derive(Debug, RefCast)]
 #[repr(transparent)]
 #[non_exhaustive]
-#[doc(hidden)]
 pub struct FormerStatusFields {
     /// The former name of [`LeadReport::sent_per_second`]; 0 when no relay reports one.
     #[deprecated(note = "use `lead.sent_per_second`")]

@@ -178,7 +178,6 @@ impl Reconciled {
 /// What waits at a destination now. Large backlogs are estimated from a sample, so that the query
 /// is cheap.
 #[derive(Clone, Debug, Default, PartialEq)]
-#[doc(hidden)]
 pub struct Backlog {
     /// The destination.
     pub destination: String,
@@ -196,7 +195,6 @@ pub struct Backlog {
 
 /// A sample of the message table, from which a backlog is estimated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Sample {
     /// The waiting messages in the sample.
     pub found: u64,
