@@ -141,6 +141,7 @@ fn modules_that_need_the_brokers_belong_to_a_suite_that_builds_them() {
         "-hA1",
         r#"cfg(feature = ".*brokers")"#,
         "tests/*.rs",
+        ":!tests/xtask",
     ];
     let found = output(git().args(grep)).unwrap();
     let items = found
