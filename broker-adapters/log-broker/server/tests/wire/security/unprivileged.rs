@@ -144,20 +144,22 @@ async fn a_user_without_a_quota_is_throttled_only_while_unprivileged() {
         .with_acks(-1)
         .with_topic_data((0..16_000).map(topic).collect());
     let mut shop = logged_in(&rig, "shop").await;
-    let is_heard = async |client: &mut Client| {
-        assert_eq!(client.call(9, &costly).await.throttle_time_ms, 0);
-        let id = client.send(3, &ApiVersionsRequest::default()).await;
+    let mut served = 0;
+    let throttled = loop {
+        assert_eq!(shop.call(9, &costly).await.throttle_time_ms, 0);
+        let id = shop.send(3, &ApiVersionsRequest::default()).await;
         let mut first = [0];
-        let soon = timeout(SILENCE_FOR_WORK_MAX / 20, client.stream.peek(&mut first)).await;
-        client.receive::<ApiVersionsRequest>(3, id).await;
-        soon.is_ok()
+        let soon = timeout(SILENCE_FOR_WORK_MAX / 20, shop.stream.peek(&mut first)).await;
+        if soon.is_err() {
+            break id;
+        }
+        shop.receive::<ApiVersionsRequest>(3, id).await;
+        served += 1;
+        assert!(served < 100, "the user is never throttled");
     };
-    let mut heard = 0;
-    while is_heard(&mut shop).await {
-        heard += 1;
-        assert!(heard < 100, "he is never silent");
-    }
+    // The throttle lasts 50 times as long as the request took, unless the permissions end it.
     make_equal(&rig).await;
+    shop.receive::<ApiVersionsRequest>(3, throttled).await;
     // If the limit still applied, these responses would report a throttle time.
     for _ in 0..3 {
         assert_eq!(shop.call(9, &costly).await.throttle_time_ms, 0);
