@@ -647,6 +647,6 @@ async fn a_destination_that_stopped_and_runs_elsewhere_is_that_relays_to_tell_of
     assert!(last.last().is_some_and(|report| !stopped(report)));
     bed.store.tables().foreign = true;
     second.stop().await;
-    bed.until("it is told anew", || alerted() == 2).await;
+    bed.until("it alerts again", || alerted() == 2).await;
     first.stop().await;
 }

@@ -141,7 +141,7 @@ mod tests {
         let budget = Budget::new(3, 2);
         let user = |name: &str| Tenant::User(name.into());
         let mut held = budget.of(user("shop")).try_take(2).expect("free");
-        assert!(budget.of(user("shop")).try_take(1).is_none(), "his share");
+        assert!(budget.of(user("shop")).try_take(1).is_none(), "at limit");
         let other = budget.of(user("mail")).try_take(1).expect("free");
         assert!(budget.of(user("mail")).try_take(1).is_none(), "all of it");
         held.keep(1);
@@ -149,8 +149,8 @@ mod tests {
         assert!(budget.of(user("mail")).try_take(1).is_some());
         assert!(budget.of(user("shop")).try_take(1).is_some());
         held.release_global();
-        assert!(budget.of(user("mail")).try_take(2).is_none(), "his share");
-        assert!(budget.of(user("shop")).try_take(2).is_none(), "still his");
+        assert!(budget.of(user("mail")).try_take(2).is_none(), "at limit");
+        assert!(budget.of(user("shop")).try_take(2).is_none(), "still held");
         assert!(budget.of(user("mail")).try_take_or_overdraw(3).is_none());
         drop(other);
         let whole = budget

@@ -450,7 +450,7 @@ mod tests {
             assert_eq!(
                 backoff(took, 0),
                 took * FETCH_REST,
-                "who gets what he wants"
+                "which request is granted"
             );
             for spurious in [1, 200, 4_096] {
                 let busy = took.max(FETCH_WAKING) * spurious as u32;

@@ -95,7 +95,7 @@ mod tests {
         evicted.note(&topic, 3, producer(7, 1), 0);
         evicted.note(&topic, 3, producer(8, 0), 0);
         assert!(evicted.has("t", 3, producer(7, 1)));
-        assert!(!evicted.has("t", 3, producer(7, 2)), "it has begun anew");
+        assert!(!evicted.has("t", 3, producer(7, 2)), "it has restarted");
         assert!(!evicted.has("t", 2, producer(7, 1)), "it is new there");
         evicted.bound(|id| id == 7);
         assert!(evicted.has("t", 3, producer(7, 0)) && !evicted.has("t", 3, producer(8, 0)));
