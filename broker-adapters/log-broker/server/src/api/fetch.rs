@@ -450,7 +450,7 @@ mod tests {
             assert_eq!(
                 backoff(took, 0),
                 took * FETCH_REST,
-                "which request is granted"
+                "a fetch that is satisfied"
             );
             for spurious in [1, 200, 4_096] {
                 let busy = took.max(FETCH_WAKING) * spurious as u32;
