@@ -13,8 +13,8 @@ use crate::failures;
 use crate::processes::{Process, descendants};
 use crate::totals::Totals;
 
-/// How long tests may print nothing. The longest test takes a fifth of this on two busy cores.
-const SILENCE: Duration = Duration::from_mins(12);
+/// How long tests may print nothing. The longest is a cold `cargo install`, which takes half of it.
+const SILENCE: Duration = Duration::from_mins(30);
 /// How long programs that tests left behind may hold the output open once the run is over.
 const LEFT_BEHIND: Duration = Duration::from_secs(10);
 
