@@ -7,6 +7,7 @@ import contextlib
 import json
 import queue
 import uuid
+import zlib
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -71,6 +72,10 @@ class Kafka:
         self.admin.create_topics([topic])[self.source].result()
         settings = {"enable.idempotence": True, "message.max.bytes": self.MAX_BYTES}
         self.producer = Producer(self.config | settings)
+
+    def partition(self, key: str) -> int:
+        """Where librdkafka's default partitioner puts a key."""
+        return zlib.crc32(key.encode()) % self.PARTITIONS
 
     def delete_records(self):
         """Does what retention does."""

@@ -8,6 +8,7 @@ from database import Database, MySql, as_superuser
 from matrix import LANGUAGES, combinations
 from pooler import PgBouncer
 from proxy import Proxy
+from scenario import Service
 from support import CLIENTS, Process, build, unique, variable
 
 # The options of a driver, unless a scenario sets others.
@@ -118,6 +119,11 @@ def proxy():
 
 
 @pytest.fixture
+def service(tmp_path):
+    return Service(tmp_path)
+
+
+@pytest.fixture
 def spawn(tmp_path):
     """Starts processes. pytest shows their output if the test fails."""
     started = []
@@ -134,7 +140,7 @@ def spawn(tmp_path):
 
 @pytest.fixture
 def consume(runtime, db, broker, spawn):
-    """Starts a runtime's driver. The consumer is named after the test's database."""
+    """Starts the runtime's driver or `program`. The consumer is named after the database."""
     language, _, variant = runtime.partition("-")
     if language == "rust":
         driver = Path(variable("OUTBOX_TEST_BINARY")).with_name("conformance-driver")
@@ -150,7 +156,8 @@ def consume(runtime, db, broker, spawn):
     if variant:
         defaults["VARIANT"] = variant
 
-    def start(**variables):
-        return spawn(driver, **{name: str(value) for name, value in (defaults | variables).items()})
+    def start(*program, **variables):
+        texts = {name: str(value) for name, value in (defaults | variables).items()}
+        return spawn(*program or [driver], **texts)
 
     return start

@@ -47,6 +47,9 @@ class Queries:
     def applied(self):
         return self.value("select count(*) from effect")
 
+    def is_handler_at_gate(self):
+        return self.sessions(self.AT_GATE) > 0
+
     def by_key(self):
         """The field `n` of each key's applied messages, in the order of their effects."""
         numbers = {}
@@ -63,6 +66,8 @@ class Database(Queries):
     OUT_OF_RESOURCES = "do $$ begin raise sqlstate '53400'; end $$"
     ENQUEUE = "select outbox.enqueue_bytes(%s, %s, null, %s, %s::jsonb, id => %s::uuid)"
     CALL = "select * from"
+    AT_GATE = "wait_event = 'advisory'"
+    ASLEEP = "wait_event = 'PgSleep'"
 
     def __init__(self, template="template0", login=None):
         self.name = unique("clients")
@@ -86,10 +91,11 @@ class Database(Queries):
     def open_gate(self):
         self.execute("select pg_advisory_unlock(%s)", GATE)
 
-    def is_handler_at_gate(self):
+    def sessions(self, condition="true"):
+        """Counts the other connections to this database."""
         return self.value(
-            "select count(*) > 0 from pg_stat_activity"
-            " where datname = current_database() and wait_event = 'advisory'"
+            "select count(*) from pg_stat_activity where datname = current_database()"
+            f" and backend_type = 'client backend' and pid <> pg_backend_pid() and {condition}"
         )
 
     def revoke_privileges(self):
@@ -106,6 +112,8 @@ class MySql(Queries):
     OUT_OF_RESOURCES = "signal sqlstate 'HY000' set mysql_errno = 1040"
     ENQUEUE = "call outbox.enqueue_bytes(%s, %s, null, %s, %s, null, null, %s)"
     CALL = "call"
+    AT_GATE = "state = 'User lock'"
+    ASLEEP = "state = 'User sleep'"
 
     def __init__(self):
         self.name = unique("c")
@@ -151,10 +159,10 @@ class MySql(Queries):
     def open_gate(self):
         self.execute("do release_lock(database())")
 
-    def is_handler_at_gate(self):
+    def sessions(self, condition="true"):
         return self.value(
             "select count(*) from information_schema.processlist"
-            " where db = database() and state = 'User lock'"
+            f" where db = database() and id <> connection_id() and {condition}"
         )
 
     def revoke_privileges(self):

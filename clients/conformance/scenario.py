@@ -2,13 +2,15 @@
 
 import json
 import uuid
+from collections import Counter
 from collections.abc import Callable
+from pathlib import Path
 
 import pytest
 
-from brokers import Inbox, Kafka, RabbitMq, record
+from brokers import Inbox, Kafka, RabbitMq, Record, record
 from database import GATE, Database, MySql
-from support import Process, outbox
+from support import Process, outbox, unique
 
 KEYS = [f"key-{n}" for n in range(8)]
 POSITIONS = uuid.UUID("8f1f53b4-91d3-5f7e-a1d2-6c1b7c0e42aa")
@@ -23,6 +25,38 @@ Broker = Kafka | RabbitMq | Inbox
 Start = Callable[..., Process]
 
 on = pytest.mark.on
+
+
+class Service:
+    """An API that handlers call before they write. It responds when the scenario lets it."""
+
+    def __init__(self, directory: Path) -> None:
+        self.file = directory / unique("response")
+        self.ids: set[str] = set()
+
+    def record(self, key: str, n: int, **behavior: object) -> Record:
+        """A record whose handler calls the service."""
+        one = record(key, n, wait_for=str(self.file), **behavior)
+        self.ids.add(str(one.id))
+        return one
+
+    def callers(self, consumer: Process) -> set[str]:
+        """The ids of the messages whose handlers are waiting for the response."""
+        running = Counter(consumer.lines("handler")) - Counter(consumer.lines("end"))
+        return self.ids & set(running)
+
+    def until_called(self, consumer: Process, count: int = 1) -> None:
+        consumer.until(lambda: len(self.callers(consumer)) >= count, f"{count} handlers wait")
+
+    def respond(self) -> None:
+        self.file.touch()
+
+
+def with_attributes(broker: Broker, one: Record, **attributes: str) -> Record:
+    """Sets CloudEvents attributes, such as `type`."""
+    prefix = "cloudEvents:" if isinstance(broker, RabbitMq) else "ce_"
+    one.headers |= {prefix + name: value for name, value in attributes.items()}
+    return one
 
 
 def series(count, gate_at=None):
@@ -69,6 +103,12 @@ def until_reported(db, consumer):
 def runs(one, *consumers):
     """How often the handler was called for a record."""
     return sum(consumer.lines("handler").count(str(one.id)) for consumer in consumers)
+
+
+def end_lines(db: Db, consumer: Process) -> list[str]:
+    """The log lines about the consumer's end. A structured logger escapes their quotes."""
+    lines = consumer.output().replace('\\"', '"').splitlines()
+    return [line for line in lines if f'consumer "{db.name}" stopped' in line]
 
 
 def health(consumer):

@@ -3,8 +3,8 @@
 import json
 import uuid
 
-from brokers import Kafka, RabbitMq, Record, record
-from scenario import ON_BROKERS, on, redrive, repair
+from brokers import Kafka, Record, record
+from scenario import ON_BROKERS, on, redrive, repair, with_attributes
 
 
 def types(consumer) -> dict[str, set[str]]:
@@ -47,8 +47,7 @@ def test_type_survives_formats_renaming_and_retries(db, broker, consume):
 
 
 def test_type_survives_a_redrive(db, broker, consume):
-    one = record("k", 0, result="permanent")
-    one.headers = {"cloudEvents:type" if isinstance(broker, RabbitMq) else "ce_type": "order.paid"}
+    one = with_attributes(broker, record("k", 0, result="permanent"), type="order.paid")
     broker.publish([one])
     consumer = consume()
     consumer.until(lambda: consumer.lines("dead"), "it is dead-lettered")
