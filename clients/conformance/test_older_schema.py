@@ -1,13 +1,10 @@
-"""A package works on the schema of 1.0.0, and beside a process of that release."""
+"""A package works on the schemas of 1.0.0 and 1.1.0, and beside a process of 1.0.0."""
 
-import lzma
-import re
 from pathlib import Path
-from urllib.parse import urlsplit
 
 from brokers import record
-from conftest import OPTIONS
 from database import MySql
+from releases import install_released_schema, released_driver
 from scenario import (
     KEYS,
     ON_BROKERS,
@@ -21,36 +18,11 @@ from scenario import (
     repair,
     runs,
 )
-from support import CLIENTS, ROOT, build, outbox, run, variable
+from support import outbox
 
-RELEASE = "d1a72aab"
 HINT = "outbox migrate"
 POSTPONE = """update outbox.inbox_deferred set payload = convert_to(
     replace(convert_from(payload, 'UTF8'), '"fail"', '"retry-after 100"'), 'UTF8')"""
-
-
-def install_released_schema(db: Db, directory: Path) -> None:
-    """Replaces the outbox by the store that the release recorded."""
-    kind = "mysql" if isinstance(db, MySql) else "postgres"
-    dump = lzma.decompress((ROOT / f"tests/releases/{RELEASE}/{kind}.sql.xz").read_bytes())
-    script = directory / "released.sql"
-    if kind == "postgres":
-        database = dump.partition(b"\\connect shop\n")[2]
-        script.write_bytes(
-            re.sub(rb"(?m)^(ALTER .* OWNER TO .*|GRANT .* TO shop);$", b"", database)
-        )
-        db.execute("drop schema outbox cascade")
-        run("psql", "--quiet", "--set=ON_ERROR_STOP=1", "--file", script, db.url)
-        return
-    script.write_bytes(re.sub(rb"DEFINER=`root`@`localhost`", b"", dump))
-    for statement in ("drop database", "create database", "use"):
-        db.execute(f"{statement} {db.name}")
-    server = urlsplit(db.url)
-    login = ["-h", server.hostname, "-P", str(server.port), "-u", server.username, db.name]
-    client = variable("OUTBOX_TEST_MYSQL_CLIENT")
-    run(client, *login, "-e", f"source {script}", MYSQL_PWD=server.password or "")
-    db.execute(f"grant execute on {db.name}.* to {db.name}")
-    db.create_effects()
 
 
 def revoke_new_routines(db: Db) -> None:
@@ -89,7 +61,7 @@ def expect_the_released_functions(db: Db, broker: Broker, consume: Start) -> Non
 def test_consumer_of_a_broker_works_on_the_released_schema(
     db: Db, broker: Broker, consume: Start, tmp_path: Path
 ) -> None:
-    install_released_schema(db, tmp_path)
+    install_released_schema("1.0.0", db, tmp_path)
     expect_the_released_functions(db, broker, consume)
 
 
@@ -98,7 +70,7 @@ def test_postponed_message_uses_no_attempt_while_its_row_is_locked(
     db: Db, broker: Broker, consume: Start, tmp_path: Path
 ) -> None:
     """`inbox_due` locks the row briefly, and the message's claim then finds none."""
-    install_released_schema(db, tmp_path)
+    install_released_schema("1.0.0", db, tmp_path)
     locked, clock = (record(key, 0, result="fail") for key in KEYS[:2])
     broker.publish([locked, clock])
     consumer = consume(MAX_ATTEMPTS=1_000_000)
@@ -130,7 +102,7 @@ def test_consumer_of_a_broker_works_without_the_new_privileges(
 def test_messages_deferred_before_the_upgrade_are_in_the_queue(
     db: Db, broker: Broker, consume: Start, tmp_path: Path
 ) -> None:
-    install_released_schema(db, tmp_path)
+    install_released_schema("1.0.0", db, tmp_path)
     broker.publish(record(key, n, result="fail") for n in range(3) for key in KEYS)
     before = consume(MAX_ATTEMPTS=1_000_000)
     deferred = "select count(*) from outbox.inbox_deferred where consumer = %s"
@@ -145,21 +117,9 @@ def test_messages_deferred_before_the_upgrade_are_in_the_queue(
 
 @on(databases=ON_STORES, brokers=["rabbitmq"])
 def test_released_process_shares_a_consumer_with_a_new_one(
-    db: Db, broker: Broker, consume: Start, spawn: Start, tmp_path: Path
+    db: Db, broker: Broker, consume: Start, tmp_path: Path
 ) -> None:
-    build(CLIENTS / "python")
-    run("git", "archive", "--output", tmp_path / "old.tar", RELEASE, "clients/python", cwd=ROOT)
-    run("tar", "-xf", "old.tar", cwd=tmp_path)
-    released = spawn(
-        CLIENTS / "python/.venv/bin/python",
-        "clients/python/conformance/driver.py",
-        PYTHONPATH=str(tmp_path / "clients/python/src"),
-        DATABASE_URL=db.consumer_url,
-        BROKER_URL=broker.url,
-        SOURCE=broker.source,
-        CONSUMER=db.name,
-        **{name: str(value) for name, value in OPTIONS.items()},
-    )
+    released = consume(*released_driver("1.0.0", "python", tmp_path))
     # Only the released process reads the broker. Both take what it defers.
     new = consume(BROKER_URL="inbox:", INSTANCE="new")
     new.until(lambda: health(new) == health(released) == "running", "both are running")
@@ -168,3 +128,27 @@ def test_released_process_shares_a_consumer_with_a_new_one(
     released.stop()
     assert new.lines("handler") and released.lines("handler")
     assert db.value("select min(attempt) from effect") == 3
+
+
+@on(databases=ON_STORES, brokers=["rabbitmq"])
+def test_only_a_handler_without_a_transaction_needs_a_schema_after_1_1_0(
+    db: Db, broker: Broker, consume: Start, tmp_path: Path
+) -> None:
+    install_released_schema("1.1.0", db, tmp_path)
+    broker.publish(record(key, n, result="unavailable") for n in range(3) for key in KEYS)
+    rejected = consume(TRANSACTION="closing")
+    assert rejected.exit_code() != 0
+    assert HINT in rejected.output() and not rejected.lines("handler")
+
+    with_broker = consume()
+    deferred = "select count(*) from outbox.inbox_deferred where consumer = %s"
+    with_broker.until(lambda: db.value(deferred, db.name) == 3 * len(KEYS), "all are deferred")
+    # After a crash, the next process also records its attempts.
+    with_broker.kill()
+    repair(db)
+    without_broker = consume(BROKER_URL="inbox:", BATCH_SIZE=4)
+    without_broker.until(lambda: db.applied() >= 3 * len(KEYS), "all are applied")
+    without_broker.stop()
+    assert db.by_key() == {key: [0, 1, 2] for key in KEYS}
+    for consumer in (with_broker, without_broker):
+        assert sum(HINT in line for line in consumer.output().splitlines()) == 1
