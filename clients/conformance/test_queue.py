@@ -24,7 +24,7 @@ def deliver(db: Db, directory: Path, **brokers: str) -> None:
 
 
 def held_at_the_gate(db: Db, broker: Broker, consume: Start) -> Process:
-    """A process whose only worker is busy, and which has fetched other keys too."""
+    """A process whose only worker is busy, while other keys wait."""
     db.close_gate()
     broker.publish([record("slow", 0, gate=GATE), *series(2)])
     consumer = consume(WORKERS=1, INSTANCE="first")
@@ -94,7 +94,7 @@ def test_keys_of_a_frozen_process_pass_to_another(db: Db, broker: Broker, consum
     first = held_at_the_gate(db, broker, consume)
     first.child.send_signal(signal.SIGSTOP)
     second = consume(INSTANCE="second")
-    second.until(lambda: db.applied() >= 2 * len(KEYS), "the leases expire")
+    second.until(lambda: db.applied() >= 2 * len(KEYS), "the other keys are applied")
     first.child.send_signal(signal.SIGCONT)
     db.open_gate()
     broker.publish([record("slow", 1), *(record(key, 2) for key in KEYS)])
