@@ -10,6 +10,7 @@ from scenario import (
     KEYS,
     ON_POSTGRES,
     dead_letters,
+    end_lines,
     expect_series,
     health,
     letter_of,
@@ -252,6 +253,7 @@ def test_process_that_cannot_work_takes_no_delivery(db, broker, consume):
     consumer = consume()
     assert consumer.exit_code() != 0
     assert "outbox_writer" in consumer.output()
+    assert end_lines(db, consumer)
     assert (db.count("inbox_dead"), broker.unacknowledged(db.name)) == (0, 1)
     assert not isinstance(broker, RabbitMq) or broker.deliver_and_return(1) == [0]
 

@@ -1,5 +1,6 @@
 """The contract's scenarios for handlers that report an outage, or ask for a later retry."""
 
+import re
 import time
 
 from brokers import record
@@ -66,6 +67,18 @@ def test_delay_is_not_cut_short_by_the_backoff_or_a_restart(
     for _ in range(2):
         until_reported(db, second)
     assert (db.by_key(), runs(waiting, first, second)) == ({"other": [0]}, 1)
+
+
+def test_delay_that_is_a_timestamp_becomes_the_longest_backoff(
+    db: Db, broker: Broker, consume: Start
+) -> None:
+    mistaken = record("k", 0, result=f"retry-after {time.time_ns() // 1_000_000}")
+    broker.publish([mistaken])
+    consumer = consume(MAX_ATTEMPTS=1)
+    consumer.until(lambda: runs(mistaken, consumer) >= 2, "it is retried")
+    repair(db)
+    consumer.until(db.applied, "it is applied")
+    assert re.search("max.?backoff|timestamp", consumer.output(), re.IGNORECASE)
 
 
 def test_postponed_batch_is_not_split(db: Db, broker: Broker, consume: Start) -> None:
