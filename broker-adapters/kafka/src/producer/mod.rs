@@ -57,8 +57,8 @@ pub(crate) struct Producer {
     batch_bytes: Limits<Arc<str>>,
     batch_records: Limits<Partition>,
     request_bytes: Limits<NodeId>,
-    /// Brokers whose last request ended the connection.
-    dropped: Vec<NodeId>,
+    /// Brokers whose last request ended the connection, with that request's partitions.
+    dropped: HashMap<NodeId, Vec<Partition>>,
     /// Partitions that were reported as unavailable, and have stored nothing since.
     held: HashSet<Partition>,
     division: Division,
@@ -135,7 +135,7 @@ impl Producer {
             batch_bytes: Limits::new(BATCH_BYTES),
             batch_records: Limits::new(usize::MAX),
             request_bytes: Limits::new(REQUEST_BYTES),
-            dropped: Vec::new(),
+            dropped: HashMap::new(),
             held: HashSet::new(),
             division: Division::new(options),
             flights: Vec::new(),

@@ -35,7 +35,7 @@ impl Producer {
     ) -> Result<Option<String>, Stopped> {
         // The record that begins a session says nothing about the messages.
         if batches.iter().any(|batch| !batch.queue.numbers.is_empty()) {
-            self.dropped.retain(|id| *id != node);
+            self.dropped.remove(&node);
         }
         let response = match response {
             Ok(response) => response,
@@ -44,7 +44,8 @@ impl Producer {
                 return self.split_request(call, node, batches).map(|()| Some(text));
             }
             Err(Error::Dropped(text)) => {
-                self.dropped.push(node);
+                let partitions = batches.iter().map(|batch| batch.queue.partition.clone());
+                self.dropped.insert(node, partitions.collect());
                 call.owes_a_round = true;
                 return Ok(Some(text));
             }
@@ -124,6 +125,10 @@ impl Producer {
                 self.batch_records.double(partition);
                 call.retries.remove(partition);
                 self.held.remove(partition);
+                if !queue.numbers.is_empty() {
+                    // Another broker has accepted the messages, so they did not cause the drop.
+                    self.dropped.retain(|_, all| !all.contains(partition));
+                }
                 for &number in batch.numbers() {
                     call.work.sent(number, false);
                 }

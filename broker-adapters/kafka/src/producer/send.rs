@@ -121,7 +121,7 @@ impl Producer {
                 .timeouts
                 .get(&node)
                 .map_or(first_timeout, |(ms, _)| *ms),
-            follows_a_drop: self.dropped.contains(&node),
+            follows_a_drop: self.dropped.contains_key(&node),
         };
         by_leader.into_iter().map(request).collect()
     }

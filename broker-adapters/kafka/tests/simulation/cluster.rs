@@ -127,6 +127,7 @@ pub struct Cluster {
 struct Nodes {
     ports: Vec<u16>,
     views: Mutex<Views>,
+    stopped: Mutex<Option<usize>>,
     requests: mpsc::UnboundedSender<Produce>,
 }
 
@@ -142,6 +143,7 @@ impl Cluster {
         let nodes = Arc::new(Nodes {
             ports: listeners.iter().map(port).collect(),
             views: Mutex::new(vec![Leaders::default(); count]),
+            stopped: Mutex::default(),
             requests: sender,
         });
         for (node, listener) in listeners.into_iter().enumerate() {
@@ -166,6 +168,11 @@ impl Cluster {
 
     pub fn views(&self) -> MutexGuard<'_, Views> {
         self.nodes.views.lock().expect("no panic")
+    }
+
+    /// Makes this broker close each connection at its next request, and restarts the previous one.
+    pub fn set_stopped(&self, node: Option<usize>) {
+        *self.nodes.stopped.lock().expect("no panic") = node;
     }
 
     pub async fn next(&mut self) -> Produce {
@@ -200,6 +207,9 @@ impl Nodes {
         loop {
             let mut frame = vec![0; stream.read_u32().await.ok()? as usize];
             stream.read_exact(&mut frame).await.ok()?;
+            if *self.stopped.lock().expect("no panic") == Some(node) {
+                return None;
+            }
             let response = self.respond(node, frame.into()).await?;
             let length = (response.len() as u32).to_be_bytes();
             stream

@@ -112,6 +112,30 @@ async fn connections_that_end_together_cause_no_duplicates() {
 }
 
 #[tokio::test]
+async fn brokers_that_crash_in_turn_cause_no_duplicates() {
+    let mut cluster = Cluster::start(2).await;
+    let broker = connect(&cluster.address());
+    // The first broker's two crashes have no request to that broker between them.
+    let mut crashes = 1..=3;
+    for seq in 1..=2 {
+        let mut left = seq;
+        let handle = |cluster: &mut Cluster, produce: Produce| {
+            if left == 0 {
+                return cluster.accept(produce);
+            }
+            left -= 1;
+            cluster.store(&produce);
+            cluster.set_stopped(Some(produce.node));
+            let successor = (1 - produce.node, crashes.next().expect("an epoch"));
+            cluster.views().fill([successor; PARTITIONS]);
+        };
+        let work = send(broker.clone(), vec![message_for(seq, 0)]);
+        serve(&mut cluster, work, handle).await;
+    }
+    assert_eq!(cluster.logs[0].seqs, [1, 2]);
+}
+
+#[tokio::test]
 async fn relay_learns_which_messages_share_a_partition() {
     let mut cluster = Cluster::start(1).await;
     let broker = connect(&cluster.address());
