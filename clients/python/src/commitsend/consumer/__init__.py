@@ -1,8 +1,10 @@
 """Applies messages from the database, Kafka or RabbitMQ exactly once, in order per key."""
 
+from ._cancellation import cancellation
 from ._consumer import AsyncConsumer, Consumer
 from ._database import AsyncDatabase, Database
-from ._errors import ConsumerError, Permanent, RetryAfter, Unavailable
+from ._delivery import Delivery
+from ._errors import ClaimError, ConsumerError, Permanent, RetryAfter, Unavailable, UnknownType
 from ._handlers import Handlers
 from ._received import DeadLetter, ReceivedMessage
 from ._state import Health
@@ -10,14 +12,18 @@ from ._state import Health
 __all__ = [
     "AsyncConsumer",
     "AsyncDatabase",
+    "ClaimError",
     "Consumer",
     "ConsumerError",
     "Database",
     "DeadLetter",
+    "Delivery",
     "Handlers",
     "Health",
     "Permanent",
     "ReceivedMessage",
     "RetryAfter",
     "Unavailable",
+    "UnknownType",
+    "cancellation",
 ]

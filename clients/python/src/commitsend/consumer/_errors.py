@@ -8,6 +8,14 @@ class Permanent(Exception):  # noqa: N818 (the name is the same in every languag
     """Raise this from a handler to dead-letter the message without further attempts."""
 
 
+class UnknownType(Permanent):
+    """No handler has the message's event type. `Handlers` raises this.
+
+    A consumer retries the message unless `on_unknown_type` is "dead_letter", because a newer
+    process may know the type.
+    """
+
+
 class Unavailable(Exception):  # noqa: N818
     """Raise this from a handler when something that it calls is down. It uses no attempt.
 
@@ -18,7 +26,8 @@ class Unavailable(Exception):  # noqa: N818
 class RetryAfter(Exception):  # noqa: N818
     """Raise this from a handler to get the message again after `delay`. It uses no attempt.
 
-    The message's key waits, and other keys continue. A negative delay counts as none.
+    The message's key waits, and other keys continue. A negative delay counts as none, and one of
+    over 365 days as `max_backoff`.
     """
 
     def __init__(self, delay: timedelta, reason: str = "") -> None:
@@ -34,6 +43,14 @@ class RetryAfter(Exception):  # noqa: N818
 
 class ConsumerError(RuntimeError):
     """The consumer stopped because of a problem that retrying cannot fix."""
+
+
+class ClaimError(RuntimeError):
+    """A closing transaction did not begin. Let this propagate: it uses no attempt."""
+
+
+class PoolExhaustedError(Exception):
+    """The application's pool has no free connection."""
 
 
 class CommitError(Exception):

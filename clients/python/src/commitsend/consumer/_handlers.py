@@ -6,7 +6,7 @@ from types import SimpleNamespace
 from typing import Any, TypeVar, get_type_hints
 
 from .._message import require_type
-from ._errors import Permanent
+from ._errors import Permanent, UnknownType
 from ._payloads import payload_reader
 from ._received import ReceivedMessage
 
@@ -17,7 +17,8 @@ Function = TypeVar("Function", bound=Callable[..., object])
 class Handlers:
     """Calls the handler of each message's event type. Pass it to a consumer as its `handler`.
 
-    A message with an unknown type or an unreadable payload is dead-lettered at once.
+    A message with an unreadable payload is dead-lettered at once. An unknown type raises
+    `UnknownType`. With `transactional=False`, each handler gets a `Delivery` as its `tx`.
     """
 
     def __init__(self) -> None:
@@ -63,7 +64,7 @@ class Handlers:
         """Returns the handler's result, which is awaitable if the handler is async."""
         handler = self._by_type.get(message.type, self._otherwise)
         if handler is None:
-            raise Permanent(
+            raise UnknownType(
                 f'no handler for event type "{message.type}". '
                 "Hint: add a handler, or ignore the type"
             )
