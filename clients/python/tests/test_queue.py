@@ -4,14 +4,13 @@ import asyncio
 import logging
 import threading
 from datetime import timedelta
-from types import SimpleNamespace
 
 import psycopg
 import pymysql
 import pytest
 from memory import MILLISECOND, MemorySource, blocking, message
 from psycopg.conninfo import conninfo_to_dict
-from test_consumer import INSERT, database, db, finish, take  # noqa: F401
+from test_consumer import INSERT, database, db  # noqa: F401
 
 import commitsend
 from commitsend._drivers import sync_driver
@@ -21,15 +20,14 @@ from commitsend.consumer import (
     Consumer,
     ConsumerError,
     Database,
+    Handlers,
     Health,
     Permanent,
     RetryAfter,
     Unavailable,
-    _queue,
 )
 from commitsend.consumer._calls import call, defer
-from commitsend.consumer._job import Deferral, Job, deferred_job, envelope, reference
-from commitsend.consumer._scheduler import Scheduler
+from commitsend.consumer._job import Deferral, Job, reference
 from commitsend.testing import FakeOutbox
 
 HOUR = timedelta(hours=1)
@@ -107,7 +105,9 @@ def test_each_library_reads_the_queue_without_a_broker(db, observer, effects, na
     with caplog.at_level(logging.INFO, "commitsend"):
         run_until(consumer, effects)
     assert (effects(), sizes) == (list("01234"), [5])
-    assert caplog.text.count("reads only its queue") == len(caplog.records) == 1
+    start, end = caplog.messages
+    assert "reads only its queue" in start
+    assert end == f'consumer "{name}" stopped: the application asked for a shutdown'
 
 
 @pytest.fixture
@@ -229,6 +229,21 @@ def test_handler_that_commits_and_postpones_is_dead_lettered(store, name):
     assert store.rows("1", "inbox", name) == []
 
 
+def test_batch_is_split_before_an_unknown_type_is_postponed(store, name, caplog):
+    def handler(messages, tx):
+        for each in messages:
+            handlers(each, tx)
+
+    handlers = Handlers()
+    handlers.ignore("old")
+    messages = [message(topic=topic, key=b"k") for topic in ("old", "new", "old", "old", "old")]
+    options = {"batch_handler": handler, "max_attempts": 1}
+    MemorySource(name, store.database, messages, MemorySource.is_acknowledged, **options).run()
+    assert store.rows("attempts", "inbox_deferred", name) == [(0,)] * 4
+    assert store.rows("1", "inbox", name) == [(1,)]
+    assert 'no handler for event type "new"' in caplog.messages[0]
+
+
 def test_older_schema_postpones_in_memory_and_needs_a_broker(store, name, caplog):
     def handler(received, tx):
         attempts.append(received.attempt)
@@ -258,57 +273,3 @@ def test_postponing_uses_no_attempt_in_a_test_outbox():
             with pytest.raises(type(error)):
                 outbox.drain()
     assert attempts == [1, 1, 1, 2]
-
-
-def row(key, attempts=0, payload=b""):
-    sent = message(payload, key=b"%d" % key)
-    return reference("c", sent), attempts, False, 0, 0, sent.key, sent.payload, envelope(sent)
-
-
-def test_broker_and_queue_take_turns_and_only_first_attempts_form_a_batch():
-    scheduler = Scheduler(batch_size=2)
-    queued = [deferred_job(row(key, attempts)) for key, attempts in enumerate([0, 0, 0, 1])]
-    fetched = [Job(message()) for _ in range(3)]
-    scheduler.add(queued + fetched)
-    batches = [fetched[:2], queued[:2], fetched[2:], queued[2:3], queued[3:]]
-    assert [take(scheduler) for _ in batches] == batches
-    for batch in batches:
-        finish(scheduler, batch)
-    assert (scheduler.held(), scheduler.deferred, scheduler.deferred_bytes) == (set(), 0, 0)
-
-
-@pytest.fixture
-def paced(monkeypatch, database):  # noqa: F811
-    """A queue without a broker, on a clock that jumps to each fetch."""
-    clock = SimpleNamespace(now=0.0, monotonic=lambda: clock.now)
-    monkeypatch.setattr(_queue, "time", clock)
-    consumer, scheduler = Consumer("c", print, database=database), Scheduler()
-    consumer._state.has_queue = True
-    queue = _queue.Queue(consumer._settings, scheduler, consumer._state, lambda: None)
-
-    def fetch(rows=()):
-        """Returns the wait before the fetch, and the number of rows that it asked for."""
-        wait = max(queue.plan() - clock.now, 0)
-        clock.now = max(queue.plan(), clock.now)
-        begun = queue.begin()
-        queue.end(begun, rows)
-        return round(wait, 3), begun.max_rows
-
-    return fetch
-
-
-def test_idle_polls_slow_down_from_10_to_200_ms(paced):
-    waits = [paced()[0] for _ in range(50)]
-    assert (waits[:3], waits[-1], sorted(waits)) == ([0, 0.01, 0.01], 0.2, waits)
-
-
-def test_full_process_only_renews_its_leases(paced):
-    assert paced([row(key) for key in range(100)]) == (0, 256)
-    assert paced([row(key) for key in range(100, 200)]) == (0, 156)
-    assert [paced(), paced()] == [(1, 0), (1, 0)]
-
-
-def test_one_long_lane_leaves_room_for_others_up_to_the_byte_limit(paced):
-    paced([row(0) for _ in range(256)])
-    assert paced([row(1, payload=bytes(64 * 2**20))]) == (0, 128)
-    assert paced() == (1, 0)

@@ -157,6 +157,25 @@ def test_kafka_header_name_that_is_not_utf8_makes_a_dead_letter(broker):
     assert "not valid UTF-8" in job.deferral.error
 
 
+def test_kafka_pauses_the_partition_of_a_hot_key_that_advances(producer, broker):
+    for _ in range(5000):
+        producer.produce("t", b"", key=b"hot", partition=0)
+    assert producer.flush(60) == 0
+    feed = new_feed()
+    source = KafkaSource(subscription(f"kafka://{broker.host}:{broker.port}"), feed)
+    deadline = time.monotonic() + 120
+    try:
+        while not any(partition.paused for partition in source._partitions.values()):
+            assert time.monotonic() < deadline
+            if feed.scheduler.jobs():
+                finish(feed.scheduler, take(feed.scheduler))
+            source.poll()
+            source.poll()
+        assert len(feed.scheduler.jobs()) == 10
+    finally:
+        source.close()
+
+
 def test_kafka_pauses_a_stuck_partition_and_never_commits_past_it(producer, broker):
     for _ in range(30):
         producer.produce("t", b"stuck", key=b"a", partition=0)

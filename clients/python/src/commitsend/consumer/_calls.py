@@ -1,23 +1,29 @@
 """The calls of the inbox's functions (consumer/README.md), for either database."""
 
 import json
+from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import timedelta
 from functools import cache
 
 from .. import _mysql
-from .._envelope import TOMBSTONE
+from .._envelope import TOMBSTONE, to_text
 from .._errors import mysql_number, sqlstate
-from .._sql import Query
+from .._sql import Query, Rows
 from ._job import Deferral, Job, envelope
 from ._received import EPOCH
 from ._settings import Settings
+from ._state import State
 
 _TYPES = {
     "inbox_check": "text",
     "inbox_identify": "text uuid bigint",
     "inbox_start": "text text uuid boolean",
     "inbox_claim": "text text integer boolean bigint",
+    "inbox_record": "text text uuid integer boolean",
+    "inbox_claim_recorded": "text text integer bigint",
+    "inbox_peek": "text text integer boolean",
+    "inbox_draining": "text text",
     "inbox_defer": "text text text integer bigint bytea bytea text jsonb bytea bigint integer "
     "text bigint text integer integer boolean",
     "inbox_requeue": "text text text integer bigint bytea bytea text jsonb bytea bigint integer "
@@ -25,6 +31,8 @@ _TYPES = {
     "inbox_due": "text",
     "inbox_fetch": "text uuid text integer",
     "inbox_heartbeat": "text text text bigint",
+    "inbox_fetch_lanes": "text uuid text integer integer",
+    "inbox_run_heartbeat": "text text uuid text bigint bigint",
     "report_consumer": "text timestamptz bigint text",
     "prune_inbox": "text interval integer",
 }
@@ -52,6 +60,11 @@ _MYSQL_SIGNAL = 1644
 _TOPIC_MAX = 255  # The topic is part of an index entry, whose size is limited.
 _ERROR_BYTES = 3900  # MySQL adds a prefix, and cuts at 4,096 bytes even inside a character.
 _INTEGER_MAX = 2**31 - 1
+# From this size on, MySQL claims a batch faster with `inbox_claim_recorded`, even without records.
+_MYSQL_SET_MIN = 4
+
+FETCHES = ("inbox_fetch", "inbox_fetch_lanes")
+CLAIMS = ("inbox_claim", "inbox_claim_recorded")
 
 
 @dataclass(slots=True)
@@ -62,7 +75,7 @@ class Call:
     @property
     def commits_on_mysql(self) -> bool:
         """Whether the procedure runs its own transaction."""
-        return self.function == "inbox_fetch"
+        return self.function in FETCHES
 
     def query(self, schema: str, mysql: bool = False) -> Query:
         if not mysql:
@@ -82,6 +95,59 @@ def _template(function: str) -> str:
 
 def call(function: str, *arguments: object) -> Call:
     return Call(function, arguments)
+
+
+def text_of(rows: Rows) -> str:
+    """Returns the result of a call that has one value."""
+    return to_text(rows[0][0]) or ""
+
+
+class Calls:
+    """Builds a run's calls. On an older schema, it falls back to the functions of that."""
+
+    def __init__(self, settings: Settings, state: State) -> None:
+        self._settings = settings
+        self._state = state
+        self._consumer = settings.consumer
+        self._timeout_ms = max(int(settings.handler_timeout * 1000), 1)
+
+    def fetch(self, held: Iterable[str] = (), max_rows: int = 0, lane_rows: int = 1) -> Call:
+        """Without arguments, the call ends every lease of this process."""
+        if not self._state.has_queue:
+            return call("inbox_due", self._consumer)
+        arguments = self._consumer, self._state.run, "".join(held), max_rows
+        if not self._state.has_runs:
+            return call("inbox_fetch", *arguments)
+        return call("inbox_fetch_lanes", *arguments, lane_rows)
+
+    def heartbeat(self, event: str, lost: int) -> Call:
+        process = self._consumer, self._settings.instance
+        if not self._state.has_runs:
+            return call("inbox_heartbeat", *process, event, lost)
+        interval_ms = min(max(int(self._settings.report_interval * 1000), 1), _INTEGER_MAX)
+        return call("inbox_run_heartbeat", *process, self._state.run, event, lost, interval_ms)
+
+    def record(self, jobs: list[Job]) -> Call:
+        arguments = self._consumer, _references(jobs), self._state.run
+        if not self._state.has_runs:
+            return call("inbox_start", *arguments, jobs[0].alone)
+        return call("inbox_record", *arguments, jobs[0].suspect_limit, jobs[0].alone)
+
+    def claim(self, jobs: list[Job], recorded: bool) -> Call:
+        state, arguments = self._state, (self._consumer, _references(jobs), jobs[0].attempts)
+        if state.has_runs and (recorded or (state.mysql and len(jobs) >= _MYSQL_SET_MIN)):
+            return call("inbox_claim_recorded", *arguments, self._timeout_ms)
+        return call("inbox_claim", *arguments, recorded, self._timeout_ms)
+
+    def peek(self, jobs: list[Job], recorded: bool) -> Call:
+        return call("inbox_peek", self._consumer, _references(jobs), jobs[0].attempts, recorded)
+
+    def draining(self, jobs: list[Job]) -> Call:
+        return call("inbox_draining", self._consumer, _references(jobs))
+
+
+def _references(jobs: list[Job]) -> str:
+    return "".join([job.reference for job in jobs])
 
 
 def ended_transaction(error: BaseException) -> bool:

@@ -12,6 +12,7 @@ from typing import Any, ClassVar, Literal, TypeVar
 
 from .._message import require_text
 from ._database import AsyncDatabase, Database
+from ._delivery import Delivery
 from ._engine import Engine
 from ._log import log
 from ._received import DeadLetter, ReceivedMessage
@@ -22,9 +23,13 @@ from ._state import Health, State
 from ._url import is_inbox, parse_url
 
 Tx = TypeVar("Tx")
+Input = TypeVar("Input")
+Handler = Callable[[Input, Tx], object] | Callable[[Input, Delivery[Tx]], object]
 
 _NAME_BYTES = 63
 _PREFETCH_MAX = 65_535
+# About 31 years. A longer duration would overflow a thread's wait or the database's time.
+_SECONDS_MAX = 1e9
 
 
 class _BaseConsumer:
@@ -33,20 +38,23 @@ class _BaseConsumer:
     def __init__(
         self,
         name: str,
-        handler: Callable[[ReceivedMessage, Tx], object] | None = None,
+        handler: Handler[ReceivedMessage, Tx] | None = None,
         *,
         broker: str | None = None,
         source: str | Sequence[str] = (),
         database: Database[Tx] | AsyncDatabase[Tx],
-        batch_handler: Callable[[list[ReceivedMessage], Tx], object] | None = None,
+        batch_handler: Handler[list[ReceivedMessage], Tx] | None = None,
         batch_size: int = 256,
+        transactional: bool = True,
         workers: int = 4,
+        connections: int | None = None,
         max_attempts: int = 12,
         initial_backoff: timedelta = timedelta(seconds=1),
         max_backoff: timedelta = timedelta(minutes=5),
         handler_timeout: timedelta = timedelta(minutes=10),
         on_dead: Literal["skip", "block_key"] = "skip",
         on_dead_letter: Callable[[DeadLetter], object] | None = None,
+        on_unknown_type: Literal["retry", "dead_letter"] = "retry",
         max_pending: int = 1000,
         id_header: str | None = None,
         instance: str | None = None,
@@ -67,19 +75,24 @@ class _BaseConsumer:
             database: A `Database` for a `Consumer`, or an `AsyncDatabase` for an `AsyncConsumer`.
             batch_handler: Applies a list of messages in one transaction, instead of `handler`.
             batch_size: The most messages for one call of `batch_handler`.
-            workers: The number of transactions at a time.
+            transactional: With False, the handler gets a `Delivery` in place of `tx`. It holds no
+                connection, and runs at least once.
+            workers: The number of handlers at a time.
+            connections: The connections that handlers without a transaction share. The default is
+                `workers`, but at most 8, and two fewer than the pool has.
             max_attempts: The attempts before a message is dead-lettered.
             initial_backoff: The wait after the first failed attempt. It doubles after each one.
             max_backoff: The longest wait between attempts.
             handler_timeout: The longest that one call of the handler may take.
             on_dead: "block_key" holds a key until its dead letter is redriven or deleted.
             on_dead_letter: Receives each `DeadLetter` after it is committed.
+            on_unknown_type: "retry" lets a message without a handler wait for a newer process.
             max_pending: The most unfinished messages from the broker in memory.
             id_header: A header with the message's UUID, such as "id" for Debezium's format.
             instance: This process's name in progress reports. The default is the host name.
             report_interval: The time between progress reports.
             inbox_retention: Prune inbox entries older than this. The default keeps them all.
-            shutdown_timeout: How long a shutdown waits for running transactions.
+            shutdown_timeout: How long a shutdown waits for running handlers.
             schema: The outbox schema. It does not apply to MySQL.
             client_config: Settings for librdkafka, or arguments for `pika.ConnectionParameters`.
         """
@@ -96,6 +109,17 @@ class _BaseConsumer:
             raise ValueError(f"max_pending must be at most {_PREFETCH_MAX}")
         if on_dead not in ("skip", "block_key"):
             raise ValueError(f'on_dead must be "skip" or "block_key", not {on_dead!r}')
+        if on_unknown_type not in ("retry", "dead_letter"):
+            raise ValueError(
+                f'on_unknown_type must be "retry" or "dead_letter", not {on_unknown_type!r}'
+            )
+        if not isinstance(transactional, bool):
+            raise TypeError(f"transactional must be True or False, not {transactional!r}")
+        if transactional and connections is not None:
+            raise TypeError(
+                "connections needs transactional=False. Hint: otherwise each worker has its own "
+                "connection, so set workers"
+            )
         if instance is None:
             instance = socket.gethostname().encode()[:_NAME_BYTES].decode(errors="ignore") or "-"
         _count("batch_size", batch_size)
@@ -119,11 +143,14 @@ class _BaseConsumer:
             has_broker=self._subscription is not None,
             handler=batch_handler or _for_one(handler),
             on_dead_letter=on_dead_letter,
+            transactional=transactional,
             workers=_count("workers", workers),
+            connections=None if connections is None else _count("connections", connections),
             batch_size=1 if batch_handler is None else batch_size,
             max_attempts=_count("max_attempts", max_attempts),
             max_pending=max_pending,
             block_key=on_dead == "block_key",
+            retries_unknown_type=on_unknown_type == "retry",
             initial_backoff=_seconds("initial_backoff", initial_backoff),
             max_backoff=_seconds("max_backoff", max_backoff),
             handler_timeout=_seconds("handler_timeout", handler_timeout),
@@ -137,7 +164,7 @@ class _BaseConsumer:
 
     def stop(self) -> None:
         """Makes `run` return. Safe from any thread and from a signal handler. Does not wait."""
-        self._state.stopping = True
+        self._state.stop("the application asked for a shutdown")
 
     def health(self) -> Health:
         """Returns the consumer's state without any I/O. Safe from any thread."""
@@ -163,11 +190,15 @@ class _BaseConsumer:
 
         return RabbitMQSource(self._subscription, feed)
 
+    def _on_signal(self, number: int, _: object) -> None:
+        self._state.stop_cause = f"it received {signal.Signals(number).name}"
+        self.stop()
+
     @contextmanager
     def _signals(self, enabled: bool) -> Iterator[None]:
         enabled = enabled and threading.current_thread() is threading.main_thread()
         numbers = (signal.SIGTERM, signal.SIGINT) if enabled else ()
-        previous = {number: signal.signal(number, lambda *_: self.stop()) for number in numbers}
+        previous = {number: signal.signal(number, self._on_signal) for number in numbers}
         try:
             yield
         finally:
@@ -235,4 +266,4 @@ def _count(option: str, value: object) -> int:
 def _seconds(option: str, value: object) -> float:
     if not isinstance(value, timedelta) or value <= timedelta(0):
         raise ValueError(f"{option} must be a positive timedelta, not {value!r}")
-    return value.total_seconds()
+    return min(value.total_seconds(), _SECONDS_MAX)

@@ -57,18 +57,20 @@ class Database(Generic[Tx_co]):
         from sqlalchemy import Engine
         from sqlalchemy.orm import sessionmaker
 
-        from ._link_sqlalchemy import SQLAlchemyLink, with_defaults
+        from ._link_sqlalchemy import SQLAlchemyLink, SQLAlchemyPool, with_defaults
 
         sessions = sessionmaker(**with_defaults(engine, Engine, session_options))
-        return Database(lambda schema: SQLAlchemyLink(schema, engine, sessions))
+        pool = SQLAlchemyPool(engine)
+        return Database(lambda schema: SQLAlchemyLink(schema, engine, sessions, pool))
 
     @staticmethod
     def django(using: str = "default") -> "Database[BaseDatabaseWrapper]":
         """The handler runs in `atomic(using)` and receives `connections[using]`."""
-        from ._link_django import DjangoLink, check_alias
+        from ._link_django import DjangoLink, DjangoPool, check_alias
 
         check_alias(using)
-        return Database(lambda schema: DjangoLink(schema, using))
+        pool = DjangoPool(using)
+        return Database(lambda schema: DjangoLink(schema, using, pool))
 
 
 class AsyncDatabase(Generic[Tx_co]):
@@ -109,7 +111,8 @@ class AsyncDatabase(Generic[Tx_co]):
         """The handler receives a new `AsyncSession(**session_options)` on `engine`."""
         from sqlalchemy.ext.asyncio import AsyncEngine, async_sessionmaker
 
-        from ._link_sqlalchemy import SQLAlchemyLink, with_defaults
+        from ._link_sqlalchemy import SQLAlchemyLink, SQLAlchemyPool, with_defaults
 
         sessions = async_sessionmaker(**with_defaults(engine, AsyncEngine, session_options))
-        return AsyncDatabase(lambda schema: SQLAlchemyLink(schema, engine, sessions))
+        pool = SQLAlchemyPool(engine)
+        return AsyncDatabase(lambda schema: SQLAlchemyLink(schema, engine, sessions, pool))

@@ -1,9 +1,10 @@
 """One delivery of a message, and the form in which the database keeps it."""
 
 import json
+import math
 import sys
 from base64 import b64decode, b64encode
-from collections.abc import Hashable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from hashlib import sha256
@@ -17,6 +18,11 @@ from ._received import ReceivedMessage
 # The digits of a reference.
 _ID, _LANE = slice(0, 32), slice(64, 96)
 
+# What all jobs of a batch have in common: the suspect limit, whether they come from the queue, and
+# whether they have a deferral.
+Kind = tuple[int, bool, bool]
+ORDINARY: Kind = (0, False, False)
+
 
 @dataclass(frozen=True)
 class Deferral:
@@ -28,6 +34,8 @@ class Deferral:
     retry: float | None = None
     ticket: str | None = None
     uses_attempt: bool = True
+    # Whether this process fetches as soon as the wait ends. Otherwise another may be first.
+    plans_fetch: bool = True
 
 
 @dataclass(eq=False, slots=True)
@@ -42,6 +50,12 @@ class Job:
     # The failed attempts of a job from the queue. None for a job from the broker.
     attempts: int | None = None
     alone: bool = False
+    # It was running during a crash. At most this many jobs with this limit run at once. 0 is none.
+    suspect_limit: int = 0
+    # A worker has had it, so it may know more than the database does.
+    taken: bool = False
+    # When a claim first found earlier messages of its key in the queue.
+    held_up_at: float = math.inf
     # Empty until the job's first attempt, which settles the ID.
     reference: str = ""
     # The size of the largest batch that may contain the job.
@@ -57,8 +71,10 @@ class Job:
     advanced: bool = False
     # The bytes of a job from the queue.
     size: int = 0
-    # The source lost the delivery, and the broker will deliver the message again.
+    # Its partition, channel or lease is lost, and the message will be delivered again.
     revoked: bool = False
+    # Cancels its running handler. It must not block.
+    on_revoke: Callable[[], None] | None = None
 
     @property
     def deferred(self) -> bool:
@@ -75,8 +91,16 @@ class Job:
             return self.reference[_LANE]
         return self if self.message.key is None else self.message.key
 
-    def set_deferral(self, deferral: Deferral) -> None:
-        self.deferral, self.limit = deferral, 1
+    @property
+    def kind(self) -> Kind:
+        if self.deferral is not None:
+            return 0, self.attempts is not None, True
+        return self.suspect_limit, self.attempts is not None, False
+
+    def revoke(self) -> None:
+        self.revoked = True
+        if (cancel := self.on_revoke) is not None:
+            cancel()
 
 
 def reference(consumer: str, message: ReceivedMessage) -> str:

@@ -105,7 +105,7 @@ def to_job(record: Message, id_header: str | None) -> Job:
     )
     job = Job(message, partition, offset, position_time=None if id else timestamp)
     if error is not None:
-        job.set_deferral(Deferral(error))
+        job.deferral = Deferral(error)
     return job
 
 
@@ -118,6 +118,8 @@ class _Partition:
     size: int = 0
     # The next offset to read. None if the group has no position yet.
     position: int | None = None
+    # The records that the broker was last known to have beyond the position.
+    unread: int = 0
     fetched: bool = False
     paused: bool = False
 
@@ -141,7 +143,8 @@ class KafkaSource:
         # Partitions whose first unfinished offset may have changed.
         self._moved: set[_Partition] = set()
         self._partitions: dict[tuple[str | None, int | None], _Partition] = {}
-        self._full_since: float | None = None
+        # When the buffer was found full, and the scheduler's progress by then.
+        self._full_since: tuple[float, int] | None = None
         self._lag_at = 0.0
         self._closing = False
         try:
@@ -195,12 +198,10 @@ class KafkaSource:
 
     def _fetch(self) -> None:
         """Passes the records that have arrived to the scheduler together, so they form batches."""
-        held = sum(len(partition.unfinished) for partition in self._partitions.values())
-        room = max(min(self._subscription.max_pending - held, CHUNK), 1)
         jobs: list[Job] = []
         size, timeout = 0, POLL_SECONDS
         try:
-            for _ in range(room):
+            for _ in range(self._room()):
                 if size >= _CHUNK_BYTES or (record := self._client.poll(timeout)) is None:
                     break
                 timeout = 0
@@ -214,6 +215,13 @@ class KafkaSource:
             self._state.fetched = self._state.broker_available = True
         elif partitions and all(partition.fetched for partition in partitions):
             self._state.fetched = True
+
+    def _room(self) -> int:
+        """Returns how many records to take. Beside a paused partition, others get a share."""
+        partitions, limit = self._partitions.values(), self._subscription.max_pending
+        held = sum(len(partition.unfinished) for partition in partitions)
+        fullest = max((len(p.unfinished) for p in partitions if not p.paused), default=0)
+        return min(max(limit - held, limit // max(len(partitions), 1) - fullest, 1), CHUNK)
 
     def close(self) -> None:
         self._store_offsets()
@@ -290,13 +298,27 @@ class KafkaSource:
         drained = [p for p, load in loads.items() if p.paused and (load < share / 2 or total < 0.5)]
         self._set_paused(drained, False)
         heavy = [p for p, load in loads.items() if not p.paused and load >= share and total >= 1]
-        if heavy:
-            self._full_since = self._full_since or time.monotonic()
-            if time.monotonic() - self._full_since < _PAUSE_AFTER_SECONDS:
-                return False
-            self._set_paused(heavy, True)
-        self._full_since = None
+        if heavy and not self._should_pause():
+            return False
+        self._set_paused(heavy, True)
         return True
+
+    def _should_pause(self) -> bool:
+        """Returns whether a full buffer is stalled, or has hot keys that delay other partitions."""
+        now, progress = time.monotonic(), self._scheduler.progress
+        since, earlier = self._full_since = self._full_since or (now, progress)
+        if now - since < _PAUSE_AFTER_SECONDS:
+            return False
+        self._full_since = None
+        if progress == earlier:
+            return True
+        partitions = self._partitions.values()
+        if len(partitions) == 1 or not self._scheduler.has_few_lanes():
+            return False
+        # librdkafka learns of no new records while its own buffer is full. A slow key is therefore
+        # paused on suspicion, and what is in memory lasts until its partition has resumed.
+        is_slow = progress - earlier < max(self._subscription.max_pending // 4, CHUNK)
+        return is_slow or any(p.unread and not p.unfinished for p in partitions)
 
     def _set_paused(self, partitions: list[_Partition], paused: bool) -> None:
         if partitions:
@@ -309,14 +331,13 @@ class KafkaSource:
         if time.monotonic() < self._lag_at:
             return
         self._lag_at = time.monotonic() + 0.2
-        waiting = 0
-        for partition in self._partitions.values():
-            if not partition.fetched:
-                self._state.waiting = None
-                return
+        partitions = self._partitions.values()
+        for partition in partitions:
             _, high = self._client.get_watermark_offsets(partition.at(), cached=True)
-            waiting += len(partition.unfinished) + max(high - (partition.position or 0), 0)
-        self._state.waiting = waiting if self._partitions else None
+            partition.unread = max(high - (partition.position or 0), 0)
+        is_known = partitions and all(partition.fetched for partition in partitions)
+        waiting = sum(len(partition.unfinished) + partition.unread for partition in partitions)
+        self._state.waiting = waiting if is_known else None
 
     def _on_assign(self, _: Consumer, assigned: list[TopicPartition]) -> None:
         for new in assigned:

@@ -11,6 +11,7 @@ from .._drivers import sync_driver
 from .._sql import Query, Rows
 from ._calls import Call
 from ._errors import CommitError
+from ._pool import Pool
 
 _CANCEL_SECONDS = 5
 
@@ -21,11 +22,13 @@ async def settle(result: Any) -> Any:
 
 
 class Link(ABC):
-    """Connects on first use and after `close`. Only its own worker calls it, except `interrupt`.
+    """Connects on first use and after `close`. One worker at a time calls it, except `interrupt`.
 
     Attributes:
         tx: What the handler receives.
         raw: The driver's connection, if there is one.
+        pool: The application's pool, if the connection comes from one.
+        keeps_connection: The connection must not return to that pool between transactions.
     """
 
     def __init__(self, schema: str) -> None:
@@ -33,6 +36,8 @@ class Link(ABC):
         self.mysql = False
         self.tx: Any = None
         self.raw: Any = None
+        self.pool: Pool | None = None
+        self.keeps_connection = False
         self._transaction = AsyncExitStack()
 
     @abstractmethod
@@ -45,6 +50,15 @@ class Link(ABC):
 
     async def flush(self) -> None:  # noqa: B027 (most libraries have nothing to do)
         """Sends the writes that the library has held back."""
+
+    def attach(self) -> None:  # noqa: B027
+        """Makes a shared link the calling thread's, for a library that finds connections so."""
+
+    def detach(self) -> None:  # noqa: B027
+        """Undoes `attach`."""
+
+    def vacate(self) -> None:  # noqa: B027
+        """Closes the connections that such a library has opened for the calling thread."""
 
     async def disconnect(self) -> None:
         if self.raw is not None:

@@ -12,7 +12,7 @@ from psycopg.rows import tuple_row
 
 from .._errors import TransactionAbortedError
 from .._sql import Query, Rows
-from ._calls import VERIFY, Call, ended_transaction
+from ._calls import CLAIMS, VERIFY, Call, ended_transaction
 from ._errors import CommitError
 from ._libpq import with_timeouts
 from ._link import Link, settle
@@ -58,7 +58,7 @@ class PsycopgLink(Link):
 
     async def begin(self, call: Call) -> Rows:
         await self.enter(self._transaction)
-        if call.function == "inbox_claim" and not self._is_async:
+        if call.function in CLAIMS and not self._is_async:
             return [(self._execute(b"begin; %b" % self._select(call)).get_value(0, 0),)]
         query = call.query(self.schema)
         await settle(self._cursor.execute(f"begin; {query.percent()}", query.params))

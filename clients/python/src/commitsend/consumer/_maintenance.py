@@ -7,7 +7,7 @@ import time
 from .._envelope import to_text
 from .._errors import is_setup_error, sqlstate
 from .._sql import Rows
-from ._calls import Call, call
+from ._calls import Call, Calls, call
 from ._errors import ConsumerError, describe
 from ._queue import Queue
 from ._runtime import Runtime
@@ -31,9 +31,11 @@ class Maintenance:
         self._settings = settings
         self._scheduler = scheduler
         self._state = state
+        self._calls = Calls(settings, state)
         self._signal = runtime.signal()
         self._check_wanted = True
         self._checked = False
+        self._stopping_due = False
         self._finishing = False
         self._graceful = False
         self._lock = threading.Lock()
@@ -55,6 +57,11 @@ class Maintenance:
     def wake(self) -> None:
         self._signal.set()
 
+    def report_stopping(self) -> None:
+        """Records a shutdown at its start, so that a kill during it does not count as a crash."""
+        self._stopping_due = True
+        self.wake()
+
     def finish(self, graceful: bool) -> None:
         """Makes `run` return. Unless the shutdown is graceful, it counts as a crash."""
         self._graceful, self._finishing = graceful, True
@@ -74,7 +81,7 @@ class Maintenance:
                 await self._signal.wait(retry_at - time.monotonic())
         signed_off = self.started and self._graceful and await self._heartbeat(session, "stop")
         if signed_off and self._state.has_queue:
-            await self._run(session, "release its keys", self.queue.release_all())
+            await self._run(session, "release its keys", self._calls.fetch())
 
     async def _resume(self, session: Session) -> None:
         self._state.outage(no_response())
@@ -84,6 +91,8 @@ class Maintenance:
         """Does what is due. Returns False if it must be tried again after a backoff."""
         if self._check_wanted and not await self._check(session):
             return False
+        if self._stopping_due and self._state.has_runs:
+            self._stopping_due = not await self._heartbeat(session, "stopping")
         if time.monotonic() >= self._report_at or self._state.lost > self._reported_lost:
             self._report_at = time.monotonic() + self._settings.report_interval
             await self._report(session)
@@ -103,7 +112,7 @@ class Maintenance:
             return False
         if warning := to_text(rows[0][0]):
             self._state.warn(warning)
-        self._knows_schema = self._knows_schema or await self._find_queue(session)
+        self._knows_schema = self._knows_schema or await self._inspect_schema(session)
         if not self._knows_schema:
             return False
         self.started = self.started or await self._heartbeat(session, "start")
@@ -111,26 +120,43 @@ class Maintenance:
             self._checked, self._check_wanted = self.started, not self.started
         return self.started
 
-    async def _find_queue(self, session: Session) -> bool:
-        """Learns whether the schema has the queue's functions. Returns False if it cannot tell."""
+    async def _inspect_schema(self, session: Session) -> bool:
+        """Learns which of the newer functions the schema has. Returns False if it cannot tell."""
+        settings, state = self._settings, self._state
+        no_rows = settings.consumer, state.run, "", 0
         try:
-            await session.transaction(_STATEMENT_SECONDS, self.queue.release_all())
-            if not session.link.mysql:
-                await self._check_isolation(session)
+            state.has_queue = await self._may_call(session, call("inbox_fetch", *no_rows))
+            if state.has_queue:
+                by_lanes = call("inbox_fetch_lanes", *no_rows, 1)
+                state.has_runs = await self._may_call(session, by_lanes)
+                if not state.mysql:
+                    await self._check_isolation(session)
         except Exception as error:
-            if not is_setup_error(error):
-                await self._failed(session, "fetch from its queue", describe(error))
-                return False
-            problem = "inbox_fetch is missing from the schema, or this login may not call it"
-            hint = "Hint: run outbox migrate, then restart the consumer"
-            if not self._settings.has_broker:
-                raise ConsumerError(
-                    f'consumer "{self._settings.consumer}" stopped: {problem}. {hint}'
-                ) from error
-            self._state.warn(f"{problem}, so many failing keys can stall the others. {hint}")
-        else:
-            self._state.has_queue = True
+            await self._failed(session, "fetch from its queue", describe(error))
+            return False
+        if not state.has_runs:
+            self._report_older_schema()
         return True
+
+    async def _may_call(self, session: Session, probe: Call) -> bool:
+        try:
+            await session.transaction(_STATEMENT_SECONDS, probe)
+        except Exception as error:
+            if is_setup_error(error):
+                return False
+            raise
+        return True
+
+    def _report_older_schema(self) -> None:
+        settings, state = self._settings, self._state
+        missing, effect = "inbox_fetch", "many failing keys can stall the others"
+        if state.has_queue:
+            missing, effect = "inbox_fetch_lanes", "a restart can count against a running message"
+        problem = f"{missing} is missing from the schema, or this login may not call it"
+        hint = "Hint: run outbox migrate, then restart the consumer"
+        if not settings.transactional or not (state.has_queue or settings.has_broker):
+            raise ConsumerError(f'consumer "{settings.consumer}" stopped: {problem}. {hint}')
+        state.warn(f"{problem}, so {effect}. {hint}")
 
     async def _check_isolation(self, session: Session) -> None:
         """Above READ COMMITTED, a fetch would conflict with the relay and the handlers."""
@@ -168,14 +194,8 @@ class Maintenance:
             self._reported_progress = progress
 
     async def _heartbeat(self, session: Session, event: str, *before: Call) -> bool:
-        settings, lost = self._settings, self._state.lost
-        heartbeat = call(
-            "inbox_heartbeat",
-            settings.consumer,
-            settings.instance,
-            event,
-            lost - self._reported_lost,
-        )
+        lost = self._state.lost
+        heartbeat = self._calls.heartbeat(event, lost - self._reported_lost)
         rows = await self._run(session, "report progress", *before, heartbeat)
         if rows is not None:
             self._state.careful, self._reported_lost = bool(rows[0][0]), lost

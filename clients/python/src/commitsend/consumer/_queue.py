@@ -1,25 +1,26 @@
-"""Decides when to fetch from the consumer's queue in the database, and how much."""
+"""Decides when to fetch from the consumer's queue in the database, and when to give jobs back."""
 
 import heapq
 import math
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from .._sql import Rows
-from ._calls import Call, call
+from ._calls import Call, Calls
 from ._job import deferred_job
 from ._scheduler import Scheduler
 from ._settings import Settings
 from ._state import State
+from ._window import Window
 
-_CAPACITY_MIN, _CAPACITY_MAX = 256, 4096
 _BYTES_MAX = 64 * 2**20
 _SOON_SECONDS = 0.01
 _IDLE_SECONDS = 0.2
-# Well within a lease, which lasts 5 s.
+_LEASE_SECONDS = 5
 _RENEW_SECONDS = 1
+_GIVE_BACK_SECONDS = 1
 # Further retries wait for the next fetch, so memory does not grow with the failing keys.
 _BACKOFFS_MAX = 1024
 
@@ -29,10 +30,11 @@ class Fetch(NamedTuple):
     max_rows: int
     # Read before the call, because a job that ends meanwhile leaves an outdated row.
     held: frozenset[str]
+    began_at: float
 
 
 class Queue:
-    """One session fetches. Workers call `released`, which wakes it if a fetch is due earlier."""
+    """One session fetches. Workers call `replan`, which wakes it if a fetch is due earlier."""
 
     def __init__(
         self, settings: Settings, scheduler: Scheduler, state: State, wake: Callable[[], None]
@@ -40,19 +42,16 @@ class Queue:
         self._settings = settings
         self._scheduler = scheduler
         self._state = state
+        self._calls = Calls(settings, state)
         self._wake = wake
-        in_flight = 0 if settings.batch_size == 1 else settings.workers * settings.batch_size
-        self._capacity = min(max(_CAPACITY_MIN, 2 * in_flight), _CAPACITY_MAX)
+        self._window = Window(settings.workers, settings.batch_size)
         self._lock = threading.Lock()
         self._backoffs: list[float] = []  # A heap of the times at which they end.
         self._fetched_at = -math.inf
+        self._leased_at: float | None = None  # When the last successful fetch began.
         self._rows_at = time.monotonic()
         self._pause = 0.0
         self._planned_at = -math.inf
-
-    def release_all(self) -> Call:
-        """Returns the call that ends every lease of this process."""
-        return call("inbox_fetch", self._settings.consumer, self._state.run, "", 0)
 
     def plan(self) -> float:
         """Returns the time of the next fetch."""
@@ -60,16 +59,41 @@ class Queue:
             self._planned_at = self._due_at()
             return self._planned_at
 
-    def released(self, lane_ended: bool, backoffs: list[float]) -> None:
-        """Records that a worker has released a batch, and the waits that it chose for its jobs."""
+    def replan(self, expects_rows: bool = False, backoffs: Sequence[float] = ()) -> None:
+        """Records that a worker has taken or released a batch, and the waits that it chose."""
         with self._lock:
-            if lane_ended:  # More messages of that key may be waiting.
+            if expects_rows:
                 self._pause = min(self._pause, _SOON_SECONDS)
             for seconds in backoffs[: _BACKOFFS_MAX - len(self._backoffs)]:
                 heapq.heappush(self._backoffs, time.monotonic() + seconds)
             if (due_at := self._due_at()) < self._planned_at:
                 self._planned_at = due_at
                 self._wake()
+
+    def sample(self, seconds: float) -> None:
+        """Records the time that a worker spent on a batch from the queue."""
+        with self._lock:
+            self._window.sample(seconds)
+
+    def fetch_now(self) -> None:
+        """Makes a fetch due, which releases the lanes that the process no longer holds."""
+        with self._lock:
+            self._fetched_at = -math.inf
+        self._wake()
+
+    def supervise(self) -> None:
+        """Drops the jobs that have waited too long, or whose leases are lost."""
+        with self._lock:
+            self._check_leases()
+        if self._scheduler.give_back(time.monotonic() - _GIVE_BACK_SECONDS):
+            with self._lock:
+                self._window.reset()
+            self.fetch_now()
+
+    def has_leases(self) -> bool:
+        """Returns whether the leases last until the next renewal."""
+        since = self._leased_at
+        return since is not None and time.monotonic() <= since + _LEASE_SECONDS - _RENEW_SECONDS
 
     def begin(self) -> Fetch | None:
         """Returns the fetch that is due now, if any."""
@@ -80,11 +104,12 @@ class Queue:
             self._fetched_at, self._pause, self._planned_at = now, _RENEW_SECONDS, -math.inf
             while self._backoffs and self._backoffs[0] <= now:
                 heapq.heappop(self._backoffs)
-        consumer, room, held = self._settings.consumer, self._room(), self._scheduler.held()
-        if self._state.has_queue:
-            fetch = call("inbox_fetch", consumer, self._state.run, "".join(held), room)
-            return Fetch(fetch, room, held)
-        return Fetch(call("inbox_due", consumer), room, held) if room else None
+            self._check_leases()
+            room, lane_rows = self._room(), self._window.lane_rows
+        if not room and not self._state.has_queue:
+            return None
+        held = self._scheduler.held()
+        return Fetch(self._calls.fetch(held, room, lane_rows), room, held, now)
 
     def end(self, fetch: Fetch, rows: Rows) -> None:
         """Passes the rows of a fetch to the workers."""
@@ -94,6 +119,8 @@ class Queue:
                 job.limit = 1
         now = time.monotonic()
         with self._lock:
+            self._check_leases()  # A renewal that comes too late does not restore them.
+            self._leased_at = fetch.began_at
             if jobs:
                 self._rows_at = now
             if self._state.has_queue and len(jobs) * 4 >= fetch.max_rows:
@@ -101,7 +128,23 @@ class Queue:
             elif not self._settings.has_broker:
                 pause = max((now - self._rows_at) / 8, _SOON_SECONDS)
                 self._pause = min(self._pause, pause, _IDLE_SECONDS)
-        self._scheduler.add(jobs)
+        self._scheduler.add(jobs, now)
+
+    def _check_leases(self) -> None:
+        """Without a transaction, only its lease keeps a message from running in two processes."""
+        if self._settings.transactional or self._leased_at is None:
+            return
+        if time.monotonic() <= self._leased_at + _LEASE_SECONDS:
+            return
+        self._leased_at = None
+        queued = [job for job in self._scheduler.jobs() if job.deferred]
+        if lost := [job for job in queued if not (job.deferral or job.suspected_commit)]:
+            self._scheduler.drop(lost)
+            self._state.warn(
+                f"the leases of {len(lost)} messages were not renewed for {_LEASE_SECONDS} s, so "
+                "their handlers are cancelled. Hint: check the database, and that no handler "
+                "blocks the process"
+            )
 
     def _due_at(self) -> float:
         if not self._room():
@@ -110,10 +153,8 @@ class Queue:
 
     def _room(self) -> int:
         """Returns the number of rows to ask for."""
-        scheduler, half = self._scheduler, self._capacity // 2
+        scheduler = self._scheduler
         if scheduler.closed or scheduler.deferred_bytes > _BYTES_MAX:
             return 0
-        if (jobs := scheduler.deferred) <= half:
-            return self._capacity - jobs
-        # A few slow keys must not keep the other workers idle.
-        return half if scheduler.deferred_lanes < self._settings.workers else 0
+        idle = scheduler.idle_workers()
+        return self._window.room(scheduler.deferred, scheduler.deferred_batches, idle)

@@ -241,7 +241,7 @@ class RabbitMQSource:
         job = Job(to_message(self._queue, method.routing_key, properties, body, id_header))
         count = (properties.headers or {}).get("x-delivery-count")
         if isinstance(count, int) and count >= _DELIVERIES_MAX:
-            job.set_deferral(Deferral())
+            job.deferral = Deferral()
         self._tags[job] = method.delivery_tag or 0
         return job
 

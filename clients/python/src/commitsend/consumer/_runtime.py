@@ -7,9 +7,9 @@ instead of suspending, so they need no event loop.
 import asyncio
 import inspect
 import threading
-from collections.abc import Callable, Coroutine
+from collections.abc import AsyncIterator, Callable, Coroutine
 from concurrent.futures import Future
-from contextlib import suppress
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext, suppress
 from typing import Any, Protocol
 
 from .._inbox import reject_coroutine
@@ -27,6 +27,8 @@ class Signal(Protocol):
 
 
 class Runtime(Protocol):
+    is_async: bool
+
     def spawn(self, name: str, work: Coroutine[Any, Any, None]) -> None:
         """Starts `work`. Safe from any thread."""
 
@@ -35,6 +37,9 @@ class Runtime(Protocol):
 
     def canceller(self) -> Callable[[], object]:
         """Returns a function that cancels the caller, if that is possible."""
+
+    def cancellable(self) -> AbstractAsyncContextManager[Callable[[], object]]:
+        """Yields a function for any thread, which fails only the block, if that is possible."""
 
     async def call(self, function: Callable[..., object], *arguments: object) -> bool:
         """Runs a user's function to its end. Returns whether it is of this runtime's kind."""
@@ -53,6 +58,8 @@ class _ThreadSignal:
 
 
 class Threads:
+    is_async = False
+
     def spawn(self, name: str, work: Coroutine[Any, Any, None]) -> None:
         def run() -> None:
             with suppress(StopIteration):
@@ -66,6 +73,9 @@ class Threads:
 
     def canceller(self) -> Callable[[], object]:
         return lambda: None
+
+    def cancellable(self) -> AbstractAsyncContextManager[Callable[[], object]]:
+        return nullcontext(lambda: None)
 
     async def call(self, function: Callable[..., object], *arguments: object) -> bool:
         try:
@@ -96,6 +106,8 @@ class _TaskSignal:
 
 
 class Tasks:
+    is_async = True
+
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
         # The loop itself holds only weak references to its tasks.
@@ -113,6 +125,15 @@ class Tasks:
         task = asyncio.current_task()
         assert task is not None
         return task.cancel
+
+    @asynccontextmanager
+    async def cancellable(self) -> AsyncIterator[Callable[[], object]]:
+        def expire() -> None:
+            with suppress(RuntimeError):  # The block has ended, or is being cancelled.
+                scope.reschedule(0)
+
+        async with asyncio.timeout(None) as scope:
+            yield lambda: self._loop.call_soon_threadsafe(expire)
 
     async def call(self, function: Callable[..., object], *arguments: object) -> bool:
         try:

@@ -3,14 +3,16 @@
 import math
 import threading
 import time
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
-from typing import TypeVar
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager, suppress
+from typing import NoReturn, TypeVar
 
 from .._errors import NoTransactionError, add_hint, is_setup_error
 from .._inbox import HandlerKindError
 from .._sql import Query, Rows
+from . import _cancellation
 from ._calls import Call, call
+from ._connections import Connections
 from ._errors import ConsumerError, describe
 from ._link import Link
 from ._runtime import Runtime
@@ -30,13 +32,20 @@ class Session:
     """Python cannot stop a thread, so a session that misses a deadline is abandoned instead.
 
     The engine then breaks its connection, and runs its `resume` in a new session.
+
+    A session with `shared` connections borrows one for each transaction. Its own link then
+    connects only to end an abandoned session's statement.
     """
 
-    def __init__(self, link: Link, runtime: Runtime, state: State, work: Work) -> None:
-        self.link = link
+    def __init__(
+        self, link: Link, shared: Connections | None, runtime: Runtime, state: State, work: Work
+    ) -> None:
+        self.link = self._own_link = link
+        self.cancelled = threading.Event()
         self.signal = runtime.signal()
         self.resume = work
         self.ended = False
+        self._shared = shared
         self._runtime = runtime
         self._state = state
         self._lock = threading.Lock()
@@ -47,6 +56,7 @@ class Session:
 
     async def run(self, work: Work) -> None:
         self._cancel = self._runtime.canceller()
+        _cancellation.current.set(self.cancelled)
         try:
             await work(self)
         except Abandoned:
@@ -56,19 +66,30 @@ class Session:
 
     async def within(self, seconds: float, operation: Awaitable[T]) -> T:
         """Awaits `operation`. If that takes too long, the caller never continues."""
-        self._deadline = time.monotonic() + seconds
+        outer = self._deadline
+        self._deadline = min(time.monotonic() + seconds, outer)
         try:
             return await operation
         finally:
             with self._lock:
-                self._deadline = math.inf
+                self._deadline = outer
                 if self.abandoned:
                     raise Abandoned
+
+    async def sleep(self, seconds: float) -> None:
+        await self.within(math.inf, self._runtime.signal().wait(seconds))
+
+    def retire(self) -> NoReturn:
+        """Has the engine replace this session, as after a missed deadline."""
+        self.abandon()
+        raise Abandoned
 
     def abandon(self, now: float = math.inf) -> bool:
         """Abandons the session if its deadline is at or before `now`, and returns whether."""
         with self._lock:
-            self.abandoned = self._deadline <= now
+            if self._deadline <= now:
+                self.abandoned = True
+                self.cancelled.set()
             return self.abandoned
 
     async def interrupt(self, abandoned: "Session") -> None:
@@ -88,8 +109,44 @@ class Session:
                 finally:
                     await self.link.close()
 
+        if self._shared is not None and abandoned.link is not abandoned._own_link:
+            self._shared.replace()
         with suppress(Exception):  # The server has closed that connection, or is unavailable.
             await self.within(PROBE_SECONDS, interrupt())
+
+    @asynccontextmanager
+    async def connection(self) -> AsyncIterator[None]:
+        """Makes `link` a shared connection if the session needs one. An error discards it.
+
+        The wait has no deadline of its own, because each borrower has one.
+        """
+        shared = self._shared
+        if shared is None or self.link is not self._own_link:
+            yield
+            return
+        link = await shared.take(self.signal)
+        if not self._switch(link):
+            shared.put(link)
+            raise Abandoned
+        link.attach()
+        try:
+            yield
+        except BaseException:
+            # A rollback would not show whether the connection still works for the next borrower.
+            if not self.abandoned:
+                await self.within(PROBE_SECONDS, link.close())
+            raise
+        finally:
+            if self._switch(self._own_link):
+                link.detach()
+                shared.put(link)
+
+    def _switch(self, link: Link) -> bool:
+        """Returns False if the session is abandoned, whose link must stay for `interrupt`."""
+        with self._lock:
+            if not self.abandoned:
+                self.link = link
+            return not self.abandoned
 
     async def transaction(self, seconds: float, first: Call, *more: Call) -> list[Rows]:
         """Commits the calls together and returns their rows. A failure discards the connection."""
@@ -110,7 +167,8 @@ class Session:
                 raise
             return results
 
-        results = await self.within(seconds, transaction())
+        async with self.connection():
+            results = await self.within(seconds, transaction())
         self._state.database_available = True
         return results
 
@@ -123,11 +181,12 @@ class Session:
     async def probe(self) -> bool:
         """Returns whether the database works, on this connection or else on a fresh one."""
         check = call("inbox_check", self._state.consumer)
-        with suppress(Exception):
-            await self.transaction(PROBE_SECONDS, check)
-            return True
         try:
-            await self.transaction(PROBE_SECONDS, check)
+            async with self.connection():
+                with suppress(Exception):
+                    await self.transaction(PROBE_SECONDS, check)
+                    return True
+                await self.transaction(PROBE_SECONDS, check)
         except Exception as error:
             self.stop_if_fatal(error)
             self._state.outage(error)
@@ -136,11 +195,15 @@ class Session:
 
     def stop_if_fatal(self, error: Exception) -> None:
         """Raises `ConsumerError` if an error of the consumer's own shows a wrong setup."""
-        if isinstance(error, NoTransactionError | HandlerKindError) or is_setup_error(error):
+        if is_fatal(error):
             add_hint(error, self.link.schema)
             raise ConsumerError(
                 f'consumer "{self._state.consumer}" stopped: {describe(error)}'
             ) from error
+
+
+def is_fatal(error: Exception) -> bool:
+    return isinstance(error, NoTransactionError | HandlerKindError) or is_setup_error(error)
 
 
 def no_response() -> TimeoutError:

@@ -7,6 +7,8 @@ from typing import Any
 
 from ._received import DeadLetter, ReceivedMessage
 
+_SLACK_SECONDS = 60
+
 
 @dataclass(frozen=True)
 class Settings:
@@ -16,17 +18,26 @@ class Settings:
     has_broker: bool
     handler: Callable[[list[ReceivedMessage], Any], object]
     on_dead_letter: Callable[[DeadLetter], object] | None
+    transactional: bool
     workers: int
+    # None leaves the number to the engine, which knows the pool.
+    connections: int | None
     batch_size: int
     max_attempts: int
     max_pending: int
     block_key: bool
+    retries_unknown_type: bool
     initial_backoff: float
     max_backoff: float
     handler_timeout: float
     report_interval: float
     inbox_retention: float | None
     shutdown_timeout: float
+
+    @property
+    def statement_timeout(self) -> float:
+        """A worker's statement may wait for another handler's locks, so it gets more time."""
+        return self.handler_timeout + _SLACK_SECONDS
 
 
 def backoff(failures: int, initial: float = 0.1, maximum: float = 5) -> float:

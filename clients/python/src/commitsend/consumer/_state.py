@@ -1,12 +1,18 @@
 """What a consumer's threads or tasks know about its health."""
 
+import math
 import threading
+import time
 from enum import StrEnum
 from uuid import uuid4
 
-from ._errors import describe
+from ._errors import PoolExhaustedError, describe
 from ._log import log
 from ._metrics import Metrics
+
+_REPEAT_SECONDS = 10
+# A timeout this soon after the pool was found exhausted is not the database's fault.
+_EXHAUSTED_SECONDS = 1
 
 
 class Health(StrEnum):
@@ -31,11 +37,15 @@ class State:
         self.metrics = Metrics(consumer)
         # Not an Event, because a signal handler sets it and must not take a lock.
         self.stopping = False
+        self.stop_cause = ""
         self.stopped = False
+        self.mysql = False
         # A process of this consumer crashed lately, so each attempt is recorded before it begins.
         self.careful = False
         # The schema has `inbox_fetch` and `inbox_requeue`, and this login may call them.
         self.has_queue = False
+        # The same for `inbox_fetch_lanes` and the functions that came with it.
+        self.has_runs = False
         # The connections' isolation level is above the one that the queue's functions need.
         self.lowers_isolation = False
         # The first fetch has returned, or there is nothing to read.
@@ -47,6 +57,12 @@ class State:
         # The number of records that the broker has deleted unread.
         self.lost = 0
         self._lock = threading.Lock()
+        self._quiet_until: dict[str, float] = {}
+        self._exhausted_at = -math.inf
+
+    def stop(self, cause: str) -> None:
+        self.stop_cause = self.stop_cause or cause
+        self.stopping = True
 
     def health(self) -> Health:
         if self.stopped:
@@ -63,7 +79,30 @@ class State:
             is_new, self.database_available = self.database_available, False
         if is_new:
             self.metrics.count("inbox_outages")
-        self.warn(f"database unavailable, retrying: {describe(error)}")
+        if isinstance(error, PoolExhaustedError):
+            self.pool_exhausted(error)
+        elif time.monotonic() > self._exhausted_at + _EXHAUSTED_SECONDS:
+            self.warn(f"database unavailable, retrying: {describe(error)}")
+
+    def pool_exhausted(self, error: PoolExhaustedError) -> None:
+        self._exhausted_at = time.monotonic()
+        self.warn_rarely("pool", str(error))
+
+    def report_search(self, suspect_limit: int) -> None:
+        """Logs each step of the search for a message that kills its process."""
+        if suspect_limit:
+            text = (
+                f"messages that ran during a crash are suspects, and run {suspect_limit} at a time"
+            )
+            self.warn_rarely(text, text, math.inf)
+
+    def warn_rarely(self, subject: str, text: str, pause: float = _REPEAT_SECONDS) -> None:
+        """Warns about each subject at most once in `pause` seconds."""
+        with self._lock:
+            if (now := time.monotonic()) < self._quiet_until.get(subject, -math.inf):
+                return
+            self._quiet_until[subject] = now + pause
+        self.warn(text)
 
     def warn(self, text: str, error: BaseException | None = None) -> None:
         log.warning('consumer "%s": %s', self.consumer, text, exc_info=error)

@@ -1,219 +1,163 @@
-"""Runs attempts and passes failed messages to the database (consumer/README.md)."""
+"""Runs attempts, and acts on their outcomes (consumer/README.md)."""
 
-import math
+import itertools
 import time
-from collections.abc import Awaitable, Callable
-from contextlib import nullcontext
-from dataclasses import dataclass, field, replace
-from uuid import UUID
+from collections.abc import Hashable
+from dataclasses import replace
 
 from .._envelope import to_text
-from .._errors import TransactionAbortedError, sqlstate
-from .._inbox import HandlerKindError
-from .._sql import IN_FAILED_TRANSACTION
-from .._tracing import trace_context
-from ._calls import call, defer, ended_transaction
-from ._errors import CommitError, Permanent, RetryAfter, Unavailable, describe
-from ._job import Deferral, Job, reference
+from .._errors import sqlstate
+from .._sql import Rows
+from ._attempt import Attempt, Failure, Outcome
+from ._attempt_without_transaction import AttemptWithoutTransaction
+from ._calls import defer, text_of
+from ._errors import describe
+from ._job import Deferral, Job
 from ._log import log
-from ._maintenance import Maintenance
+from ._parts import Parts
 from ._received import DeadLetter
-from ._runtime import Runtime
-from ._scheduler import Scheduler
-from ._session import Session, no_response
-from ._settings import Settings, backoff
-from ._state import State
-from ._verdict import Verdict, parse_verdicts
+from ._retries import awaits_deploy, failed_attempt, postponement
+from ._session import Session, Work, no_response
+from ._settings import backoff
+from ._verdict import Verdict
 
 _UNTRANSLATABLE = "22P05"
-# A statement may wait for the locks of another handler, so it gets that handler's time and this.
-_SLACK_SECONDS = 60
-_DELAY_MAX_SECONDS = 1e9
 _OUTAGE_BACKOFF_SECONDS = (1, 30)
-_OUTAGE_LOG_SECONDS = 10
-_ENDED = "the handler ended its transaction, so part of its effect may be stored"
-_ENDED_ON_MYSQL = "the handler or a deadlock ended its transaction"
-
-
-@dataclass(frozen=True)
-class _Failure:
-    error: Exception
-    # The jobs that the handler received. Without any, no attempt is used.
-    ran: list[Job] = field(default_factory=list)
-    # None if the commit failed, because the transaction may then have committed legitimately.
-    ticket: str | None = None
-    # Whether the handler ended its transaction, or None if `inbox_verify` could not tell.
-    ended: bool | None = None
+# How long a broker's job waits in memory for its key to leave the queue, and between two claims.
+_DRAIN_SECONDS = 5
+_DRAIN_PAUSE_MIN_SECONDS, _DRAIN_PAUSE_MAX_SECONDS = 0.01, 0.5
+# The most requeues in one transaction, which keeps their lane locked.
+_REQUEUES_MAX = 64
 
 
 class Worker:
     """The work of every worker. Each path ends by releasing its batch to the scheduler."""
 
-    def __init__(
-        self,
-        settings: Settings,
-        runtime: Runtime,
-        scheduler: Scheduler,
-        state: State,
-        maintenance: Maintenance,
-    ) -> None:
-        self._settings = settings
-        self._runtime = runtime
-        self._scheduler = scheduler
-        self._state = state
-        self._queue = maintenance.queue
-        self._outage_logged_at = -math.inf
-        self._timeout_ms = max(int(settings.handler_timeout * 1000), 1)
-        self._seconds = settings.handler_timeout + _SLACK_SECONDS
+    def __init__(self, parts: Parts) -> None:
+        self._parts = parts
+        self._settings = parts.settings
+        self._scheduler = parts.scheduler
+        self._state = parts.state
+        self._queue = parts.queue
+        self._seconds = parts.settings.statement_timeout
+        self._new_attempt = Attempt if parts.settings.transactional else AttemptWithoutTransaction
 
     async def run(self, session: Session) -> None:
         """Works until the scheduler is closed. Raises `ConsumerError` if the setup is wrong."""
         while batch := await self._scheduler.take(session.signal):
-            self._fail_on_timeout(session, batch, _Failure(no_response()))
-            try:
-                failure = await self._attempt(session, batch)
-            except Exception as error:
-                failure = _Failure(error)
-            if failure is None:
-                await self._defer_all(session, batch)
-            else:
-                await self._failed(session, batch, failure)
+            if self._scheduler.deferred and self._scheduler.idle_workers():
+                self._queue.replan()
+            await self._attempt(session, batch)
 
-    def _on_timeout(self, session: Session, step: Callable[[Session], Awaitable[None]]) -> None:
+    async def _attempt(self, session: Session, batch: list[Job]) -> None:
+        attempt, began_at = self._new_attempt(self._parts, session, batch), time.monotonic()
+
+        async def resume(successor: Session) -> None:
+            await self._settle(successor, batch, await attempt.resume(successor))
+
+        self._on_timeout(session, resume)
+        outcome = await attempt.run()
+        if attempt.ran and batch[0].deferred:
+            self._queue.sample(time.monotonic() - began_at)
+        await self._settle(session, batch, outcome)
+
+    def _on_timeout(self, session: Session, step: Work) -> None:
         async def resume(successor: Session) -> None:
             await step(successor)
             await self.run(successor)
 
         session.resume = resume
 
-    def _fail_on_timeout(self, session: Session, batch: list[Job], failure: _Failure) -> None:
+    def _fail_on_timeout(self, session: Session, batch: list[Job], failure: Failure) -> None:
         self._on_timeout(session, lambda successor: self._failed(successor, batch, failure))
 
-    async def _attempt(self, session: Session, batch: list[Job]) -> _Failure | None:
-        """Returns the failure of a handler or its commit. Raises errors that come before it."""
-        consumer, first, link = self._settings.consumer, batch[0], session.link
-        await self._identify(session, batch)
-        if first.deferral is not None:
-            return None
-        references = "".join([job.reference for job in batch])
-        started = self._state.careful or first.alone
-        if started:
-            start = call("inbox_start", consumer, references, self._state.run, first.alone)
-            await session.transaction(self._seconds, start)
-        claim = call("inbox_claim", consumer, references, first.attempts, started, self._timeout_ms)
-        rows = await session.within(self._seconds, link.begin(claim))
-        letters, ticket = (to_text(rows[0][0]) or "").split(" ")
-        verdicts = parse_verdicts(letters)
-        ran = [
-            job for job, verdict in zip(batch, verdicts, strict=True) if verdict is Verdict.APPLY
-        ]
-        if not ran:
-            await session.within(self._seconds, link.commit())
-        elif failure := await self._apply(session, batch, ran, ticket):
-            return failure
-        self._committed(batch, verdicts, ran)
-        return None
-
-    async def _identify(self, session: Session, batch: list[Job]) -> None:
-        consumer = self._settings.consumer
-        new = [job for job in batch if not job.reference]
-        if unnamed := [job for job in new if job.position_time is not None]:
-            calls = [
-                call("inbox_identify", consumer, str(job.message.id), job.position_time)
-                for job in unnamed
-            ]
-            results = await session.transaction(self._seconds, *calls)
-            for job, rows in zip(unnamed, results, strict=True):
-                job.message = replace(job.message, id=UUID(to_text(rows[0][0])))
-        for job in new:
-            job.reference = reference(consumer, job.message)
-
-    async def _apply(
-        self, session: Session, batch: list[Job], ran: list[Job], ticket: str
-    ) -> _Failure | None:
-        settings, link = self._settings, session.link
-        messages = [job.message for job in ran]
-        verify = call("inbox_verify", ticket)
-        late = TimeoutError(f"the handler timed out after {settings.handler_timeout:g} s")
-        self._fail_on_timeout(session, batch, _Failure(late, ran, ticket))
-        try:
-            with trace_context(messages[0].headers) if len(ran) == 1 else nullcontext():
-                handling = self._runtime.call(settings.handler, messages, link.tx)
-                if not await session.within(settings.handler_timeout, handling):
-                    raise HandlerKindError(
-                        "the handler returned nothing to await. Hint: define it with `async def`"
-                    )
-        except HandlerKindError:
-            raise
-        except Exception as error:
-            failure = _Failure(error, ran, ticket)
-        else:
-            self._fail_on_timeout(session, batch, _Failure(no_response(), ran))
+    async def _settle(self, session: Session, batch: list[Job], outcome: Outcome) -> None:
+        if isinstance(outcome, Failure):
+            await self._failed(session, batch, outcome)
+            return
+        pause = 0.0
+        if held_up := self._committed(outcome):
+            self._fail_on_timeout(session, batch, Failure(no_response()))
             try:
-                await session.within(self._seconds, link.commit(verify))
-            except CommitError as error:
-                return _Failure(error, ran)
+                pause = await self._drain_or_defer(session, held_up)
             except Exception as error:
-                if ended_transaction(error):
-                    return _Failure(TransactionAbortedError(), ran, ticket, ended=True)
-                aborted = sqlstate(error) == IN_FAILED_TRANSACTION
-                return _Failure(TransactionAbortedError() if aborted else error, ran, ticket)
-            return None
-        self._fail_on_timeout(session, batch, failure)
-        try:
-            await session.within(self._seconds, link.fetch(verify))
-        except Exception as error:
-            return replace(failure, ended=ended_transaction(error) or None)
-        return replace(failure, ended=False)
+                await self._failed(session, batch, Failure(error))
+                return
+        await self._defer_all(session, batch, pause)
 
-    def _committed(self, batch: list[Job], verdicts: list[Verdict], ran: list[Job]) -> None:
-        """Acts on the verdicts of a transaction that has committed."""
-        state = self._state
-        state.database_available = True
-        if ran:
-            state.metrics.count("applied", len(ran))
-            state.metrics.lag(min([job.message.time for job in ran]))
-        for job, verdict in zip(batch, verdicts, strict=True):
+    def _committed(self, verdicts: dict[Job, Verdict]) -> list[Job]:
+        """Acts on final verdicts. Returns the broker's jobs that their key's queue holds up."""
+        state, held_up = self._state, []
+        if verdicts:
+            state.database_available = True
+        if times := [job.message.time for job, each in verdicts.items() if each is Verdict.APPLY]:
+            state.metrics.count("applied", len(times))
+            state.metrics.lag(min(times))
+        for job, verdict in verdicts.items():
             after_commit = Verdict.WAITING if job.deferred else Verdict.DUPLICATE
             if verdict is Verdict.DEFER:
-                job.set_deferral(Deferral())
+                if state.has_runs and not job.deferred:
+                    held_up.append(job)
+                else:
+                    job.deferral = Deferral()
             elif job.suspected_commit is not None and verdict is after_commit:
-                job.set_deferral(job.suspected_commit)
+                job.deferral = job.suspected_commit
             else:
                 self._finish(job, waits=verdict is Verdict.WAITING)
                 if verdict is not Verdict.APPLY and not job.deferred:
                     state.metrics.count("duplicates")
                 if verdict is Verdict.DEAD_LETTERED:
                     state.warn(f"skipped message {job.message.id}, which was dead-lettered earlier")
+        return held_up
 
     def _finish(self, job: Job, waits: bool) -> None:
         job.done, job.advanced = True, not waits
         if job.deferred and waits:
             self._scheduler.drop_followers(job)
 
-    async def _failed(self, session: Session, batch: list[Job], failure: _Failure) -> None:
+    async def _drain_or_defer(self, session: Session, jobs: list[Job]) -> float:
+        """Keeps jobs in memory while their key's queue drains, or a busy key would never leave it.
+
+        The other lanes move to the queue. Returns the pause of those that stay.
+        """
+        [rows] = await session.transaction(self._seconds, self._parts.calls.draining(jobs))
+        now, waits = time.monotonic(), []
+        moving: set[Hashable] = set()
+        for job, draining in zip(jobs, text_of(rows), strict=True):
+            job.held_up_at = min(job.held_up_at, now)
+            if job.lane not in moving and (
+                draining != "1" or now > job.held_up_at + _DRAIN_SECONDS
+            ):
+                moving.add(job.lane)
+                self._scheduler.defer_followers(job)
+        for job in jobs:
+            if job.lane in moving:
+                job.deferral = Deferral()
+            else:
+                waits.append(now - job.held_up_at)
+        if not waits:
+            return 0
+        self._queue.replan(expects_rows=True)
+        return min(max(*waits, _DRAIN_PAUSE_MIN_SECONDS), _DRAIN_PAUSE_MAX_SECONDS)
+
+    async def _failed(self, session: Session, batch: list[Job], failure: Failure) -> None:
         """Decides by a probe whether a failure is an outage or the fault of its messages."""
+        settings, state = self._settings, self._state
         if not failure.ran:
             session.stop_if_fatal(failure.error)
         if failure.ticket is not None and failure.ended is not False:
-            for job in failure.ran:
-                job.suspected_commit = self._deferral(session, job, failure)
-                if job.deferred and self._state.has_queue:
-                    # Its verdict is the same if it only waits behind another message of its key.
-                    job.suspected_commit = replace(
-                        job.suspected_commit, retry=0, uses_attempt=False
-                    )
+            self._suspect_commit(failure)
 
         async def outage(_: Session) -> None:
-            self._state.outage(no_response())
+            state.outage(no_response())
             self._try_again(batch, failure)
 
         self._fail_on_timeout(session, batch, failure)
         await session.rollback(self._seconds)
-        ended_by_handler = failure.ended and not session.link.mysql
-        asks_to_wait = isinstance(failure.error, Unavailable | RetryAfter)
-        if asks_to_wait and failure.ran and not ended_by_handler:
-            await self._postpone(session, batch, failure)
+        ended_by_handler = failure.ended and not state.mysql
+        may_wait = failure.ran and not ended_by_handler
+        if may_wait and (deferral := postponement(settings, state, failure)):
+            await self._postpone(session, batch, failure.ran, deferral)
             return
         self._on_timeout(session, outage)
         if not await session.probe() or not failure.ran:
@@ -221,44 +165,37 @@ class Worker:
             return
         if len(batch) == 1 or ended_by_handler:
             for job in failure.ran:
-                job.set_deferral(self._deferral(session, job, failure))
+                job.deferral = failed_attempt(settings, state, job, failure)
                 text = f"attempt {job.message.attempt} of message {job.message.id} failed"
-                self._state.warn(text, failure.error)
+                state.warn(text, failure.error)
         else:
-            self._state.warn(f"splitting a batch of {len(batch)}: {describe(failure.error)}")
+            if not awaits_deploy(settings, failure.error):
+                state.warn(f"splitting a batch of {len(batch)}: {describe(failure.error)}")
             for job in batch:
                 job.limit = len(batch) // 2
         await self._defer_all(session, batch)
 
-    def _deferral(self, session: Session, job: Job, failure: _Failure) -> Deferral:
-        settings, text = self._settings, describe(failure.error)
-        permanent = isinstance(failure.error, Permanent)
-        if failure.ended:
-            permanent = permanent or not session.link.mysql
-            text = f"{_ENDED_ON_MYSQL if session.link.mysql else _ENDED}: {text}"
-        retry = backoff(job.message.attempt, settings.initial_backoff, settings.max_backoff)
-        return Deferral(text, None if permanent else retry, failure.ticket)
+    def _suspect_commit(self, failure: Failure) -> None:
+        for job in failure.ran:
+            job.suspected_commit = failed_attempt(self._settings, self._state, job, failure)
+            if job.deferred and self._state.has_queue:
+                # Its verdict is the same if it only waits behind another message of its key.
+                job.suspected_commit = replace(job.suspected_commit, retry=0, uses_attempt=False)
 
-    async def _postpone(self, session: Session, batch: list[Job], failure: _Failure) -> None:
-        """Lets the messages wait as their handler asked, without using an attempt."""
-        error, state, delay = failure.error, self._state, None
-        state.metrics.count("postponed", len(failure.ran))
-        if isinstance(error, RetryAfter):
-            delay = min(error.delay.total_seconds(), _DELAY_MAX_SECONDS)
-        elif (now := time.monotonic()) >= self._outage_logged_at + _OUTAGE_LOG_SECONDS:
-            self._outage_logged_at = now
-            state.warn(f"a handler's dependency is unavailable, so keys wait: {describe(error)}")
-        if state.has_queue:
-            deferral = Deferral(describe(error), delay, failure.ticket, uses_attempt=False)
-            for job in failure.ran:
-                job.set_deferral(deferral)
+    async def _postpone(
+        self, session: Session, batch: list[Job], ran: list[Job], deferral: Deferral
+    ) -> None:
+        self._state.metrics.count("postponed", len(ran))
+        if self._state.has_queue:
+            for job in ran:
+                job.deferral = deferral
             await self._defer_all(session, batch)
-        elif delay is None:
+        elif deferral.retry is None:
             self._release_later(batch, *_OUTAGE_BACKOFF_SECONDS)
         else:
-            self._scheduler.release(batch, delay)
+            self._release(batch, deferral.retry)
 
-    def _try_again(self, batch: list[Job], failure: _Failure) -> None:
+    def _try_again(self, batch: list[Job], failure: Failure) -> None:
         reason = describe(failure.error)
         for job in failure.ran:
             self._state.warn(f"message {job.message.id} used no attempt: {reason}")
@@ -269,45 +206,62 @@ class Worker:
     def _release_later(self, batch: list[Job], *limits: float) -> None:
         for job in batch:
             job.pauses += 1
-        self._scheduler.release(batch, backoff(batch[0].pauses, *limits))
+        self._release(batch, backoff(batch[0].pauses, *limits))
 
-    async def _defer_all(self, session: Session, batch: list[Job]) -> None:
-        """Passes jobs to the database in order, and releases the batch."""
+    def _release(self, batch: list[Job], pause: float, *backoffs: float) -> None:
+        lane_ended = self._scheduler.release(batch, pause)
+        if batch[0].deferred or backoffs or self._scheduler.deferred:
+            # More messages of a lane that has ended may be waiting.
+            self._queue.replan(lane_ended, backoffs)
+
+    async def _defer_all(self, session: Session, batch: list[Job], pause: float = 0) -> None:
+        """Passes the jobs that have a deferral to the database in order, and releases the batch."""
         backoffs = []
-        for job in batch:
-            if job.done or job.deferral is None:
-                continue
-            self._fail_on_timeout(session, batch, _Failure(no_response()))
-            failure = None
+        left = [(job, job.deferral) for job in batch if job.deferral is not None and not job.done]
+        while left:
+            group = self._next_group(left)
+            del left[: len(group)]
+            self._fail_on_timeout(session, batch, Failure(no_response()))
             try:
-                outcome, attempts, text = await self._defer(session, job, job.deferral)
+                results = await self._defer(session, group)
             except Exception as error:
-                failure = _Failure(error)
-            if failure is not None:
-                await self._failed(session, batch, failure)
+                await self._failed(session, batch, Failure(error))
                 return
-            if outcome == "full":
-                self._release_later(batch)
-                return
-            self._finish(job, waits=outcome != "dead")
-            if outcome == "dead":
-                letter = DeadLetter(message=job.message, attempts=attempts, error=text)
-                await self._report_dead_letter(session, batch, letter)
-            elif outcome == "waiting" and job.deferral.retry is not None:
-                backoffs.append(job.deferral.retry)
-                if job.deferral.uses_attempt:
-                    self._state.metrics.count("retries")
-            elif outcome == "done" and job.deferral.error is None and not job.deferred:
-                self._state.metrics.count("duplicates")
-        lane_ended = self._scheduler.release(batch)
-        if batch[0].deferred or backoffs:
-            self._queue.released(lane_ended, backoffs)
+            for (job, deferral), [(word, attempts, text)] in zip(group, results, strict=True):
+                if (outcome := to_text(word)) == "full":
+                    self._release_later(batch)
+                    return
+                self._finish(job, waits=outcome != "dead" or self._settings.block_key)
+                if outcome == "dead":
+                    reason = to_text(text) or ""
+                    letter = DeadLetter(message=job.message, attempts=int(attempts), error=reason)
+                    await self._report_dead_letter(session, batch, letter)
+                elif outcome == "waiting" and deferral.retry is not None:
+                    if deferral.plans_fetch:
+                        backoffs.append(deferral.retry)
+                    if deferral.uses_attempt:
+                        self._state.metrics.count("retries")
+                elif outcome == "done" and deferral.error is None and not job.deferred:
+                    self._state.metrics.count("duplicates")
+        self._release(batch, pause, *backoffs)
 
-    async def _defer(self, session: Session, job: Job, deferral: Deferral) -> tuple[str, int, str]:
-        async def attempt(encoding: str) -> tuple[str, int, str]:
-            deferring = defer(self._settings, job, deferral, encoding, self._state.has_queue)
-            [[(outcome, attempts, error)]] = await session.transaction(self._seconds, deferring)
-            return to_text(outcome) or "", int(attempts or 0), to_text(error) or ""
+    def _next_group(self, left: list[tuple[Job, Deferral]]) -> list[tuple[Job, Deferral]]:
+        """Returns the first jobs that can share a transaction without a risk of deadlock."""
+
+        def only_waits(entry: tuple[Job, Deferral]) -> bool:
+            job, deferral = entry
+            return deferral.error is None and not job.pauses and job.lane == left[0][0].lane
+
+        # On MySQL, a second call could read from the first one's snapshot.
+        if self._state.mysql or not self._state.has_queue:
+            return left[:1]
+        return list(itertools.takewhile(only_waits, left[:_REQUEUES_MAX])) or left[:1]
+
+    async def _defer(self, session: Session, group: list[tuple[Job, Deferral]]) -> list[Rows]:
+        async def attempt(encoding: str) -> list[Rows]:
+            has_queue = self._state.has_queue
+            calls = [defer(self._settings, *entry, encoding, has_queue) for entry in group]
+            return await session.transaction(self._seconds, *calls)
 
         try:
             return await attempt("utf-8")
@@ -334,7 +288,9 @@ class Worker:
 
         self._on_timeout(session, timed_out)
         try:
-            calling = self._runtime.call(settings.on_dead_letter, letter)
+            calling = self._parts.runtime.call(settings.on_dead_letter, letter)
             await session.within(settings.handler_timeout, calling)
         except Exception as error:
             self._state.warn(f"on_dead_letter failed for message {id}", error)
+        if not settings.transactional:
+            session.link.vacate()

@@ -1,0 +1,64 @@
+"""Decides from a handler's error how long its message waits, and whether it uses an attempt."""
+
+from datetime import UTC, datetime
+
+from ._attempt import Failure
+from ._errors import Permanent, RetryAfter, Unavailable, UnknownType, describe
+from ._job import Deferral, Job
+from ._settings import Settings, backoff
+from ._state import State
+
+_DAY_SECONDS = 86_400
+# A longer delay is probably a timestamp.
+_DELAY_MAX_SECONDS = 365 * _DAY_SECONDS
+# How long a rolling deploy may take to bring the handler of a new event type.
+_DEPLOY_SECONDS = 15 * 60
+_UNKNOWN_MIN_SECONDS, _UNKNOWN_MAX_SECONDS = 1, 30
+_ENDED = "the handler ended its transaction, so part of its effect may be stored"
+_ENDED_ON_MYSQL = "the handler or a deadlock ended its transaction"
+
+
+def failed_attempt(settings: Settings, state: State, job: Job, failure: Failure) -> Deferral:
+    """Returns the deferral of a job whose failure counts against it."""
+    error, text = failure.error, describe(failure.error)
+    permanent = isinstance(error, Permanent) and not awaits_deploy(settings, error)
+    if failure.ended:
+        permanent = permanent or not state.mysql
+        text = f"{_ENDED_ON_MYSQL if state.mysql else _ENDED}: {text}"
+    retry = backoff(job.message.attempt, settings.initial_backoff, settings.max_backoff)
+    return Deferral(text, None if permanent else retry, failure.ticket)
+
+
+def postponement(settings: Settings, state: State, failure: Failure) -> Deferral | None:
+    """Returns the deferral for each of the handler's jobs, if its error uses no attempt."""
+    error, text = failure.error, describe(failure.error)
+    if isinstance(error, Unavailable):
+        warning = f"a handler's dependency is unavailable, so keys wait: {text}"
+        state.warn_rarely("unavailable", warning)
+        return Deferral(text, None, failure.ticket, uses_attempt=False)
+    if isinstance(error, RetryAfter):
+        delay = _bounded(settings, state, failure.ran[0], error.delay.total_seconds())
+        return Deferral(text, delay, failure.ticket, uses_attempt=False)
+    if awaits_deploy(settings, error) and len(failure.ran) == 1:
+        age = (datetime.now(UTC) - failure.ran[0].message.time).total_seconds()
+        if abs(age) <= _DEPLOY_SECONDS:
+            state.warn_rarely("unknown type", f"a key waits for a newer process: {error}")
+            delay = min(max(age / 4, _UNKNOWN_MIN_SECONDS), _UNKNOWN_MAX_SECONDS)
+            return Deferral(text, delay, failure.ticket, uses_attempt=False, plans_fetch=False)
+    return None
+
+
+def awaits_deploy(settings: Settings, error: Exception) -> bool:
+    """Returns whether the error is an unknown event type that a newer process may know."""
+    return isinstance(error, UnknownType) and settings.retries_unknown_type
+
+
+def _bounded(settings: Settings, state: State, job: Job, delay: float) -> float:
+    asked = f"the handler asked message {job.message.id} to wait {delay / _DAY_SECONDS:.1f} days"
+    if delay > _DELAY_MAX_SECONDS:
+        hint = "Hint: pass RetryAfter a duration, and not a timestamp"
+        state.warn_rarely("invalid delay", f"{asked}, so it waits max_backoff instead. {hint}")
+        return settings.max_backoff
+    if delay > _DAY_SECONDS:
+        state.warn_rarely("long delay", f"{asked}, and its key waits with it")
+    return delay
