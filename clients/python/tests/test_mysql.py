@@ -289,6 +289,18 @@ def test_deadlock_and_lost_connection_each_use_an_attempt(database, consume, opt
     assert notes(observer) == ["3"]
 
 
+def test_closing_transaction_commits_once(database, consume, observer):
+    def handler(received, delivery):
+        if received.topic == "writes":
+            with delivery.transaction() as tx:
+                run(tx, INSERT.format(received.attempt))
+                assert received.attempt == 2
+
+    messages = [message(key=b"k"), message(topic="writes", key=b"k")]
+    consume(database, messages * 2, handler, transactional=False, connections=1)
+    assert notes(observer) == ["2"]
+
+
 def test_timeout_kills_the_connection(database, consume, observer, name):
     sleep, sessions = f"select sleep(3600), '{name}'", []
 
