@@ -1,14 +1,19 @@
 """The consumer that the shared scenarios run. `../../conformance/README.md` describes it."""
 
 import asyncio
+import json
+import logging
 import os
 import signal
 import threading
 import time
 from base64 import b64encode
-from collections.abc import Awaitable, Callable
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager, suppress
 from datetime import timedelta
+from functools import partial
+from importlib import import_module
+from queue import Empty, LifoQueue
 from typing import Any
 from urllib.parse import unquote, urlsplit
 
@@ -22,10 +27,12 @@ from commitsend.consumer import (
     Consumer,
     Database,
     DeadLetter,
+    Handlers,
     Permanent,
     ReceivedMessage,
     RetryAfter,
     Unavailable,
+    cancellation,
 )
 
 ENV = os.environ
@@ -35,6 +42,11 @@ IS_ASYNC = ENV.get("VARIANT") == "asyncio"
 # The asyncio variant covers each of its three libraries.
 IS_ASYNCPG = IS_ASYNC and not BROKER.startswith("amqp") and not IS_MYSQL
 TYPES = ("uuid", "text", "bytea", "bytea", "int", "boolean", "text")
+TRANSACTION = ENV.get("TRANSACTION")
+POLL_SECONDS = 0.02
+# The second pool, for TRANSACTION=none.
+SLOTS, ASYNC_SLOTS = threading.Semaphore(2), asyncio.Semaphore(2)
+IDLE: LifoQueue[Any] = LifoQueue()
 
 Execute = Callable[..., Awaitable[Any]]
 
@@ -47,9 +59,32 @@ def placeholder(number: int, type: str) -> str:
     return "%s" if IS_MYSQL else f"${number}::{type}" if IS_ASYNCPG else f"%s::{type}"
 
 
-async def apply(message: ReceivedMessage, execute: Execute) -> None:
+async def sleep(seconds: float) -> None:
+    if IS_ASYNC:
+        await asyncio.sleep(seconds)
+    elif cancellation().wait(seconds):
+        raise InterruptedError("the handler was cancelled")
+
+
+async def call_api(message: ReceivedMessage) -> None:
     say(f"handler {message.id}")
     say(f"type {message.id} {message.type}")
+    steps: dict[str, Any] = {}
+    with suppress(ValueError, TypeError, RecursionError):
+        steps = {**json.loads(message.payload)}
+    try:
+        if "sleep_ms" in steps:
+            await sleep(steps["sleep_ms"] / 1000)
+        while "wait_for" in steps and not os.path.exists(steps["wait_for"]):
+            await sleep(POLL_SECONDS)
+    except (InterruptedError, asyncio.CancelledError):
+        say(f"cancelled {message.id}")
+        raise
+    finally:
+        say(f"end {message.id}")
+
+
+async def apply(message: ReceivedMessage, execute: Execute) -> None:
     x = message.headers.get("x")
     places = [placeholder(number, type) for number, type in enumerate(TYPES, 1)]
     payload: bytes | str = message.payload
@@ -93,55 +128,122 @@ async def apply(message: ReceivedMessage, execute: Execute) -> None:
             os.kill(os.getpid(), signal.SIGKILL)
 
 
-async def handle_async(message: ReceivedMessage, tx: Any) -> None:
-    async def execute(sql: str, *params: object) -> Any:
-        if IS_ASYNCPG:
-            return await tx.fetchval(sql, *params)
-        if IS_MYSQL:
-            result = await (await tx.connection()).exec_driver_sql(sql, params)
-            return result.returns_rows and result.scalar()
-        cursor = await tx.execute(sql, params or None)
-        return cursor.description and (await cursor.fetchone())[0]
-
-    await apply(message, execute)
-
-
-def handle(message: ReceivedMessage, tx: Any) -> None:
-    async def execute(sql: str, *params: object) -> Any:
+async def execute_in(tx: Any, sql: str, *params: object) -> Any:
+    if IS_ASYNCPG:
+        return await tx.fetchval(sql, *params)
+    if not IS_ASYNC:
         with tx.cursor() as cursor:
             cursor.execute(sql, params or None)
             return cursor.description and cursor.fetchone()[0]
+    if not hasattr(tx, "cursor"):  # SQLAlchemy's session.
+        result = await (await tx.connection()).exec_driver_sql(sql, params)
+        return result.returns_rows and result.scalar()
+    async with tx.cursor() as cursor:
+        await cursor.execute(sql, params or None)
+        return cursor.description and (await cursor.fetchone())[0]
 
-    with suppress(StopIteration):  # Nothing in it suspends.
-        apply(message, execute).send(None)
+
+async def execute_in_autocommit(sql: str, *params: object) -> Any:
+    async with entered(ASYNC_SLOTS if IS_ASYNC else SLOTS):
+        try:
+            connection = IDLE.get_nowait()
+        except Empty:
+            connection = await connect() if IS_ASYNC else connect()
+        result = await execute_in(connection, sql, *params)
+        IDLE.put(connection)
+        return result
 
 
-async def handle_batch_async(messages: list[ReceivedMessage], tx: Any) -> None:
-    say(f"batch {len(messages)}")
+def connect() -> Any:
+    if IS_MYSQL:
+        library = import_module("asyncmy" if IS_ASYNC else "pymysql")
+        return library.connect(**mysql_options(), autocommit=True)
+    if IS_ASYNCPG:
+        return import_module("asyncpg").connect(URL, statement_cache_size=0)
+    library = import_module("psycopg")
+    kind = library.AsyncConnection if IS_ASYNC else library.Connection
+    return kind.connect(URL, autocommit=True, prepare_threshold=None)
+
+
+def mysql_options() -> dict[str, Any]:
+    url = urlsplit(URL)
+    return {
+        "host": url.hostname,
+        "port": url.port,
+        "user": unquote(url.username or ""),
+        "password": unquote(url.password or ""),
+        "database": url.path[1:],
+    }
+
+
+@asynccontextmanager
+async def entered(manager: Any) -> AsyncIterator[Any]:
+    if IS_ASYNC:
+        async with manager as value:
+            yield value
+    else:
+        with manager as value:
+            yield value
+
+
+async def handle_all(messages: list[ReceivedMessage], given: Any) -> None:
+    """`given` is the transaction, or else the delivery."""
     for message in messages:
-        await handle_async(message, tx)
+        await call_api(message)
+        if TRANSACTION == "none":
+            await apply(message, execute_in_autocommit)
+        elif TRANSACTION is None:
+            await apply(message, partial(execute_in, given))
+    if TRANSACTION == "closing":
+        async with entered(given.transaction()) as tx:
+            for message in messages:
+                await apply(message, partial(execute_in, tx))
 
 
-def handle_batch(messages: list[ReceivedMessage], tx: Any) -> None:
-    say(f"batch {len(messages)}")
-    for message in messages:
-        handle(message, tx)
+def handler_options() -> dict[str, Any]:
+    table = Handlers()
+    for name in ENV["TYPES"].split(",") if "TYPES" in ENV else ():
+        table.on(name, bytes)(lambda _, given, message: handle_all([message], given))
+
+    async def handle(message: ReceivedMessage, given: Any) -> None:
+        await (table(message, given) if "TYPES" in ENV else handle_all([message], given))
+
+    async def handle_batch(messages: list[ReceivedMessage], given: Any) -> None:
+        say(f"batch {len(messages)}")
+        if TRANSACTION == "closing":
+            await handle_all(messages, given)
+        else:
+            for message in messages:
+                await handle(message, given)
+
+    if size := ENV.get("BATCH_SIZE"):
+        return {"batch_handler": for_variant(handle_batch), "batch_size": int(size)}
+    return {"handler": for_variant(handle)}
 
 
-def on_dead_letter(letter: DeadLetter) -> None:
+def for_variant(function: Callable[..., Any]) -> object:
+    def blocking(*arguments: object) -> None:
+        with suppress(StopIteration):  # Nothing in it suspends.
+            function(*arguments).send(None)
+
+    return function if IS_ASYNC else blocking
+
+
+async def on_dead_letter(letter: DeadLetter) -> None:
     say(f"dead {letter.message.id} {letter.attempts}")
 
 
-async def on_dead_letter_async(letter: DeadLetter) -> None:
-    on_dead_letter(letter)
-
-
-def options(single: object, batch: object) -> dict[str, Any]:
+def options() -> dict[str, Any]:
     backoff = timedelta(milliseconds=int(ENV["BACKOFF_MS"]))
     kafka_config = {"session.timeout.ms": 6000, "heartbeat.interval.ms": 500}
-    size = ENV.get("BATCH_SIZE")
+    connections = TRANSACTION and ENV.get("CONNECTIONS")
     return {
-        **({"batch_handler": batch, "batch_size": int(size)} if size else {"handler": single}),
+        **handler_options(),
+        "transactional": TRANSACTION is None,
+        "connections": int(connections) if connections else None,
+        "on_dead_letter": for_variant(on_dead_letter),
+        "on_unknown_type": ENV.get("ON_UNKNOWN_TYPE", "retry"),
+        "shutdown_timeout": timedelta(milliseconds=int(ENV.get("SHUTDOWN_TIMEOUT_MS", 10_000))),
         "name": ENV["CONSUMER"],
         "broker": BROKER,
         "source": ENV.get("SOURCE", ()),
@@ -173,19 +275,8 @@ def watch(consumer: Consumer | AsyncConsumer) -> None:
 
 def run() -> None:
     database: Database[Any]
-    if IS_MYSQL:
-        url = urlsplit(URL)
-        database = Database.pymysql(
-            host=url.hostname,
-            port=url.port,
-            user=unquote(url.username or ""),
-            password=unquote(url.password or ""),
-            database=url.path[1:],
-        )
-    else:
-        database = Database.psycopg(URL)
-    settings = options(handle, handle_batch)
-    consumer = Consumer(database=database, on_dead_letter=on_dead_letter, **settings)
+    database = Database.pymysql(**mysql_options()) if IS_MYSQL else Database.psycopg(URL)
+    consumer = Consumer(database=database, **options())
     watch(consumer)
     consumer.run()
 
@@ -200,14 +291,15 @@ async def run_async() -> None:
         database = AsyncDatabase.sqlalchemy(engine)
     else:
         database = AsyncDatabase.asyncpg(URL) if IS_ASYNCPG else AsyncDatabase.psycopg(URL)
-    settings = options(handle_async, handle_batch_async)
-    consumer = AsyncConsumer(database=database, on_dead_letter=on_dead_letter_async, **settings)
+    consumer = AsyncConsumer(database=database, **options())
     watch(consumer)
     await consumer.run()
     if engine is not None:
         await engine.dispose()
 
 
+logging.basicConfig(format="%(message)s")
+logging.getLogger("commitsend").setLevel(logging.INFO)
 reader = InMemoryMetricReader()
 metrics.set_meter_provider(MeterProvider([reader]))
 if IS_ASYNC:
