@@ -97,6 +97,11 @@ export function database(knex: Knex): Database<Knex.Transaction> {
     dialect: isMySql(knex) ? "mysql" : "postgresql",
     query,
     connectionId: (trx) => connections.get(trx)?.threadId,
+    poolUsage() {
+      const { pool } = client;
+      if (!pool?.max) return undefined;
+      return { size: pool.max, used: pool.numUsed(), waiting: pool.numPendingAcquires() };
+    },
     async unchecked(work) {
       const connection = await client.acquireConnection();
       const destroy = (): void => {
@@ -129,6 +134,8 @@ interface Connection {
 /** The part of `knex.client` that this module uses. Knex declares it as `any`. */
 interface Client {
   dialect: string;
+  /** Only Knex's own pool has `max` and the counters. */
+  pool?: { max?: number; numUsed(): number; numPendingAcquires(): number };
   acquireConnection(): Promise<Connection>;
   releaseConnection(connection: Connection): Promise<void>;
 }

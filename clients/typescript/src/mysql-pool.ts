@@ -4,13 +4,14 @@ import type { Database, Statement } from "./database";
 import { guardOnMySql, isCore, OutsideError } from "./guard";
 import { hasEnded, lend } from "./lease";
 import { rowsOf, withoutAutocommit } from "./mysql";
-import { publish } from "./transaction";
+import { type PoolUsage, publish } from "./transaction";
 
 export function mysqlDatabase(pool: Pool): Database<PoolConnection> {
   return publish<PoolConnection>({
     dialect: "mysql",
     query,
     connectionId: (tx) => tx.threadId,
+    poolUsage: () => usageOf((pool as unknown as { pool?: CorePool }).pool ?? {}),
     // The procedure runs its own transaction.
     async fetch(statement) {
       const connection = await pool.getConnection();
@@ -39,6 +40,22 @@ export function mysqlDatabase(pool: Pool): Database<PoolConnection> {
       }
     },
   });
+}
+
+/** mysql2 has no public counters, so each field may be missing. */
+interface CorePool {
+  config?: { connectionLimit?: number };
+  _allConnections?: { length: number };
+  _freeConnections?: { length: number };
+  _connectionQueue?: { length: number };
+}
+
+function usageOf(pool: CorePool): PoolUsage {
+  return {
+    size: pool.config?.connectionLimit ?? 0,
+    used: (pool._allConnections?.length ?? 0) - (pool._freeConnections?.length ?? 0),
+    waiting: pool._connectionQueue?.length ?? 0,
+  };
 }
 
 export function promised<T extends object>(connection: T): T {

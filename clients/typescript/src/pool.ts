@@ -12,6 +12,11 @@ export function postgresDatabase(pool: Pool): Database<PoolClient> {
   if (!pool.listeners("error").includes(ignore)) pool.on("error", ignore);
   return publish<PoolClient>({
     query,
+    poolUsage: () => ({
+      size: (pool as Partial<Pool>).options?.max ?? 0,
+      used: pool.totalCount - pool.idleCount,
+      waiting: pool.waitingCount,
+    }),
     transaction: (work) =>
       withClient(pool, async (client) => {
         await client.query(`${BEGIN}; ${MARK}`);

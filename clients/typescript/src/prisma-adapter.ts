@@ -77,7 +77,7 @@ function adapt(transaction: Transaction): Transaction {
       await transaction.createSavepoint("commitsend_guard");
       await transaction.releaseSavepoint("commitsend_guard");
       sql = sql.slice(GUARDED.length);
-    } else if (!usesInbox && /^call outbox_(inbox_claim|accept)\(/.test(sql)) {
+    } else if (!usesInbox && /^call outbox_(inbox_claim(_recorded)?|accept)\(/.test(sql)) {
       // Each write of a handler that has ignored a deadlock would otherwise commit by itself.
       usesInbox = true;
       await run("set @commitsend_autocommit = @@autocommit, autocommit = 0");

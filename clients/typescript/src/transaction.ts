@@ -13,7 +13,15 @@ import { activeFake } from "./fake-switch";
 export const MARK = "set local commitsend.transaction = 'open'";
 export const READ_MARK = "select current_setting('commitsend.transaction', true) as value";
 
-type Shortcut = "unchecked" | "execute" | "fetch" | "connectionId";
+type Shortcut = "unchecked" | "execute" | "fetch" | "connectionId" | "poolUsage";
+
+export interface PoolUsage {
+  /** The most connections that the pool opens. 0 if that is unlimited or unknown. */
+  readonly size: number;
+  readonly used: number;
+  /** The requests that wait for a connection. */
+  readonly waiting: number;
+}
 
 /** A database of this package, which has faster ways than `transaction` for the consumer. */
 export interface OwnDatabase<Tx> extends Database<Tx> {
@@ -28,6 +36,8 @@ export interface OwnDatabase<Tx> extends Database<Tx> {
   fetch?(statement: Statement): Promise<unknown[]>;
   /** Returns MySQL's ID of the connection, if the library knows it. */
   connectionId?(tx: Tx): number | undefined;
+  /** Returns the state of the connection pool, if the library shows it. */
+  poolUsage?(): PoolUsage | undefined;
 }
 
 /** A transaction whose first and last statements are short and contain no user data. */
