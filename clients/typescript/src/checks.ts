@@ -64,3 +64,8 @@ export function rejectUnknown(rest: object): void {
   const [name] = Object.keys(rest);
   if (name !== undefined) throw new TypeError(`unknown option "${name}"`);
 }
+
+export function checkChoice<T>(name: string, value: T, ...choices: T[]): T {
+  if (choices.includes(value)) return value;
+  throw new TypeError(`${name} must be ${choices.map((one) => JSON.stringify(one)).join(" or ")}`);
+}

@@ -6,6 +6,12 @@ export class PermanentError extends Error {
 }
 
 /**
+ * A table of handlers has no entry for the event's type. A consumer retries the message, because a
+ * newer process may know the type, unless `onUnknownType` is `dead_letter`.
+ */
+export class UnknownTypeError extends PermanentError {}
+
+/**
  * Throw this from a handler if something that it calls is down. The message uses no attempt. It
  * waits for 1 s at first, and for up to 30 s as the outage lasts.
  */
@@ -16,13 +22,18 @@ export class UnavailableError extends Error {
 /** Throw this from a handler to try the message again after a delay. It uses no attempt. */
 export class RetryAfterError extends Error {
   override name = "RetryAfterError";
-  /** A delay that is negative or not a number has become 0. */
+  /** A delay that is negative or not a number is 0 here. A consumer treats NaN as too long. */
   readonly delayMs: number;
+  /** The delay as it was passed. @internal */
+  declare readonly requestedMs: number;
 
   constructor(delayMs: number, message?: string, options?: { cause?: unknown }) {
     const delay = delayMs > 0 ? delayMs : 0;
     super(message ?? `the handler asked for a retry after ${delay} ms`, options);
     this.delayMs = delay;
+    // JavaScript callers may pass a header's text.
+    const given: unknown = delayMs;
+    Object.defineProperty(this, "requestedMs", { value: Number(given) });
   }
 }
 
