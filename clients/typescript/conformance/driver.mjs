@@ -1,9 +1,16 @@
 // The consumer that the shared scenarios in clients/conformance run.
-import { writeSync } from "node:fs";
+import { existsSync, writeSync } from "node:fs";
 import { clearInterval, setInterval } from "node:timers";
 import { setTimeout } from "node:timers/promises";
 import { metrics } from "@opentelemetry/api";
-import { consume, PermanentError, RetryAfterError, UnavailableError } from "commitsend";
+import {
+  consume,
+  handlers,
+  PermanentError,
+  RetryAfterError,
+  signalOf,
+  UnavailableError,
+} from "commitsend";
 
 const { env } = process;
 const print = (line) => writeSync(1, `${line}\n`);
@@ -23,6 +30,7 @@ async function postgres() {
     "select apply($1::uuid, $2::text, $3::bytea, $4::bytea, $5::int, $6::boolean, $7::text)";
   return {
     pool,
+    second: new pg.Pool({ connectionString: env.DATABASE_URL, max: 2 }).on("error", () => {}),
     database: (await import("commitsend/pg")).database(pool),
     apply: async (tx, values) => (await tx.query(text, values)).rows[0].apply,
     mistake: (tx) => tx.query("select $1::int", [1, 2]),
@@ -30,17 +38,19 @@ async function postgres() {
 }
 
 async function mysql() {
-  const pool = (await import("mysql2/promise")).createPool(env.DATABASE_URL);
+  const { createPool } = await import("mysql2/promise");
+  const pool = createPool(env.DATABASE_URL);
   const text = "select apply(?, ?, ?, ?, ?, ?, ?) as result";
   return {
     pool,
+    second: createPool({ uri: env.DATABASE_URL, connectionLimit: 2 }),
     database: (await import("commitsend/mysql2")).database(pool),
     apply: async (tx, values) => String((await tx.query(text, values))[0][0].result),
     mistake: (tx) => tx.execute("select ?", [1, 2]),
   };
 }
 
-const { pool, database, apply, mistake } = await (env.DATABASE_URL.startsWith("mysql")
+const { pool, second, database, apply, mistake } = await (env.DATABASE_URL.startsWith("mysql")
   ? mysql()
   : postgres());
 
@@ -51,9 +61,32 @@ const source = !env.BROKER_URL.startsWith("amqp")
     })
   : (await import("commitsend/rabbitmq")).rabbitmq(env.BROKER_URL, { queue: env.SOURCE });
 
-async function handler({ id, topic, type, key, payload, attempt, tombstone, headers }, tx) {
-  print(`handler ${id}`);
-  print(`type ${id} ${type}`);
+function stepsOf(message) {
+  try {
+    return message.json() ?? {};
+  } catch {
+    return {};
+  }
+}
+
+/** Stands for a call to another service. */
+async function wait(message) {
+  const { sleep_ms: ms, wait_for: file } = stepsOf(message);
+  const sleep = (delay) => setTimeout(delay, undefined, { signal: signalOf(message) });
+  print(`handler ${message.id}`);
+  print(`type ${message.id} ${message.type}`);
+  try {
+    if (ms) await sleep(ms);
+    while (file && !existsSync(file)) await sleep(20);
+  } catch (error) {
+    print(`cancelled ${message.id}`);
+    throw error;
+  } finally {
+    print(`end ${message.id}`);
+  }
+}
+
+async function write({ id, topic, key, payload, attempt, tombstone, headers }, tx) {
   const x = headers.x?.replaceAll("\0", "") ?? null;
   const result = await apply(tx, [id, topic, key, payload, attempt, tombstone, x]);
   const [, verb, statements] = /^(\S+) ?(.*)$/s.exec(result);
@@ -68,11 +101,30 @@ async function handler({ id, topic, type, key, payload, attempt, tombstone, head
   if (verb === "crash") process.kill(process.pid, "SIGKILL");
 }
 
-async function batchHandler(messages, tx) {
-  print(`batch ${messages.length}`);
-  for (const message of messages) await handler(message, tx);
+const table = handlers();
+for (const type of env.TYPES?.match(/[^,]+/g) ?? [])
+  table.on(type, (_, __, message) => wait(message));
+const begin = env.TYPES ? table : wait;
+
+async function handle(messages, given) {
+  for (const message of messages) {
+    await begin(message);
+    if (env.TRANSACTION !== "closing") await write(message, env.TRANSACTION ? second : given);
+  }
+  if (env.TRANSACTION !== "closing") return;
+  await given.transaction(async (tx) => {
+    for (const message of messages) await write(message, tx);
+  });
 }
 
+const handler = (message, given) => handle([message], given);
+
+function batchHandler(messages, given) {
+  print(`batch ${messages.length}`);
+  return handle(messages, given);
+}
+
+const optional = (text) => (text ? Number(text) : undefined);
 const stop = new AbortController();
 process.once("SIGTERM", () => stop.abort());
 const consumer = consume({
@@ -81,6 +133,10 @@ const consumer = consume({
   source,
   ...(env.BATCH_SIZE ? { batchHandler, batchSize: Number(env.BATCH_SIZE) } : { handler }),
   signal: stop.signal,
+  transactional: !env.TRANSACTION,
+  connections: optional(env.CONNECTIONS),
+  shutdownTimeoutMs: optional(env.SHUTDOWN_TIMEOUT_MS),
+  onUnknownType: env.ON_UNKNOWN_TYPE || undefined,
   workers: Number(env.WORKERS),
   maxAttempts: Number(env.MAX_ATTEMPTS),
   maxPending: Number(env.MAX_PENDING),
@@ -102,4 +158,4 @@ const watching = setInterval(() => {
 await consumer;
 clearInterval(watching);
 for (const [name, value] of counters) print(`metric ${name} ${value}`);
-await pool.end();
+await Promise.all([pool.end(), second.end()]);

@@ -3,18 +3,33 @@
  * library: `commitsend/pg`, `commitsend/mysql2`, `commitsend/prisma`, `commitsend/knex` and
  * `commitsend/drizzle`.
  */
+export { signalOf } from "./consumer/cancellation";
 export { consume, type Consumer } from "./consumer/consume";
+export type { Delivery } from "./consumer/delivery";
 export { type EventHandler, type Handler, handlers, type Handlers } from "./consumer/handlers";
 export type { Health, HealthState } from "./consumer/health";
 export { messageId } from "./consumer/identity";
+export type { Logger } from "./consumer/log";
 export type { Message, TypedMessage } from "./consumer/message";
-export type { BatchConsumerOptions, ConsumerOptions, DeadLetter, Logger } from "./consumer/options";
+export type {
+  BatchConsumerOptions,
+  ConsumerOptions,
+  DeadLetter,
+  NonTransactionalBatchOptions,
+  NonTransactionalOptions,
+} from "./consumer/options";
 export type { Source } from "./consumer/source";
 export type { StandardSchema, Validator } from "./consumer/validator";
 export type { Database, SchemaOption, Statement, TransactionOf } from "./database";
 export type { DedupOptions } from "./dedup";
 export type { Erased, Subjects } from "./erase";
-export { PermanentError, RetryAfterError, SetupError, UnavailableError } from "./errors";
+export {
+  PermanentError,
+  RetryAfterError,
+  SetupError,
+  UnavailableError,
+  UnknownTypeError,
+} from "./errors";
 export { applyOnce, type InboxEntry } from "./inbox";
 export { portableJson } from "./json";
 export type { CallOptions, Operations } from "./operations";

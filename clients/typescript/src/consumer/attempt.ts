@@ -6,16 +6,15 @@ import {
   EndedTransactionError,
   ignoredError,
   mysqlErrno,
-  PermanentError,
-  postpones,
-  RetryAfterError,
   sqlState,
 } from "../errors";
 import { execute, type Plan, shortcuts } from "../transaction";
-import type { Failure, Job } from "./job";
-import { forAttempt } from "./message";
-import type { Settings } from "./options";
-import { firstText, type Store } from "./store";
+import type { Cancellation } from "./cancellation";
+import type { Fault } from "./failure";
+import type { Job } from "./job";
+import { forAttempt, type TypedMessage } from "./message";
+import { firstText } from "./rows";
+import type { State } from "./state";
 import { parseVerdicts, Verdict } from "./verdict";
 import { MAX_DELAY_MS, TIMED_OUT, within } from "./waiting";
 
@@ -25,15 +24,43 @@ const BUSY_AFTER_MS = 1000;
 const CLEANUP_TIMEOUT_MS = 10_000;
 /** A library's own limit for a transaction must not end it before the handler's timeout does. */
 const TIMEOUT_MARGIN_MS = 60_000;
-/** The longest delay that the database stores. */
-const MAX_POSTPONEMENT_MS = 1e12;
+
+/** The jobs of one attempt. */
+export interface Batch {
+  readonly jobs: Job[];
+  /** Whether the attempt was recorded first, so that a crash can be traced to it. */
+  readonly recorded: boolean;
+  readonly cancellation: Cancellation;
+}
 
 export interface Result {
   /** One verdict of `inbox_claim` for each job. */
   verdicts: Verdict[];
-  failure?: Failure;
-  /** Whether the handler is known to have committed or rolled back. */
-  ended?: boolean;
+  fault?: Fault;
+}
+
+/** Returns what to run after a claim, or `undefined` to only commit. An error rolls back. */
+type Choose<Tx> = (verdicts: Verdict[]) => ((tx: Tx) => Promise<unknown>) | undefined;
+
+/** Runs an ordinary handler. Rejects if the attempt failed before that. */
+export function attemptInTransaction<Tx>(state: State<Tx>, batch: Batch): Promise<Result> {
+  const { batchHandler, handlerTimeoutMs } = state.settings;
+  const { cancellation } = batch;
+  return new Attempt(state, batch, (verdicts) => {
+    const messages = messagesOf(batch, verdicts);
+    if (messages.length === 0) return undefined;
+    return (tx) =>
+      cancellation.limit(handlerTimeoutMs, () =>
+        cancellation.race(() => batchHandler(messages, tx)),
+      );
+  }).run();
+}
+
+/** Returns the messages that the handler receives. */
+export function messagesOf({ jobs, cancellation }: Batch, verdicts: Verdict[]): TypedMessage[] {
+  return jobs
+    .filter((_, n) => verdicts[n] === Verdict.Apply)
+    .map(({ message, attempts }) => cancellation.attach(forAttempt(message, (attempts ?? 0) + 1)));
 }
 
 export class Attempt<Tx> implements Plan<Tx> {
@@ -47,19 +74,21 @@ export class Attempt<Tx> implements Plan<Tx> {
   /** Ends the wait for a rollback that gets no response. */
   private abandon: (() => void) | undefined;
   private abandoning: ReturnType<typeof setTimeout> | undefined;
+  private canceling: Promise<unknown> | undefined;
 
   constructor(
-    private readonly settings: Settings<Tx>,
-    private readonly store: Store<Tx>,
-    private readonly jobs: Job[],
-    started: boolean,
+    private readonly state: State<Tx>,
+    private readonly batch: Batch,
+    private readonly choose: Choose<Tx>,
   ) {
-    this.first = store.claim(jobs, started);
+    this.first = state.store.claim(batch.jobs, batch.recorded);
   }
 
   /** Rejects if it failed before the handler ran. */
   async run(): Promise<Result> {
-    const { database, handlerTimeoutMs } = this.settings;
+    const { database, handlerTimeoutMs } = this.state.settings;
+    const { abandoned } = this.batch.cancellation;
+    if (abandoned) throw abandoned;
     try {
       await new Promise<void>((resolve, reject) => {
         this.abandon = () => reject(new Error("the rollback timed out"));
@@ -69,38 +98,33 @@ export class Attempt<Tx> implements Plan<Tx> {
       return { verdicts: this.verdicts };
     } catch (error) {
       if (this.stage === "claim") throw withHint(error);
-      return this.failed(error);
+      await this.canceling;
+      return { verdicts: this.verdicts, fault: this.faultOf(error) };
     } finally {
       clearTimeout(this.abandoning);
     }
   }
 
   async work(tx: Tx, rows: unknown[]): Promise<Statement | undefined> {
-    const { settings, store } = this;
+    const { settings, store } = this.state;
     const [letters = "", ticket = ""] = firstText(rows).split(" ");
     this.verdicts = parseVerdicts(letters);
     this.ticket = ticket;
-    const messages = this.jobs
-      .filter((_, n) => this.verdicts[n] === Verdict.Apply)
-      .map(({ message, attempts }) => forAttempt(message, (attempts ?? 0) + 1));
-    if (messages.length === 0) return undefined;
+    const handle = this.choose(this.verdicts);
+    if (handle === undefined) return undefined;
     if (store.isMySql) {
       this.connectionId =
         shortcuts(settings.database).connectionId?.(tx) ??
         Number(firstText(await settings.database.query(tx, plain("select connection_id()"))));
     }
     this.stage = "handler";
-    let result;
     try {
-      const handling = Promise.resolve(settings.batchHandler(messages, tx));
-      // A handler that has outlived the shutdown must not keep the process alive by this timer.
-      result = await within(settings.handlerTimeoutMs, handling, false);
+      await handle(tx);
     } catch (error) {
-      throw await this.inspect(tx, error, CLEANUP_TIMEOUT_MS);
+      const waitMs = this.batch.cancellation.abandoned ? BUSY_AFTER_MS : CLEANUP_TIMEOUT_MS;
+      throw await this.inspect(tx, error, waitMs);
     }
-    if (result !== TIMED_OUT) return store.verify(this.ticket);
-    const late = new Error(`the handler timed out after ${settings.handlerTimeoutMs} ms`);
-    throw await this.inspect(tx, discardConnection(late), BUSY_AFTER_MS);
+    return store.verify(this.ticket);
   }
 
   readonly committing = (): void => {
@@ -109,16 +133,21 @@ export class Attempt<Tx> implements Plan<Tx> {
 
   /** Finds out whether a failed handler ended its transaction. Returns the error to throw. */
   private async inspect(tx: Tx, error: unknown, waitMs: number): Promise<unknown> {
-    const { database } = this.settings;
-    const verifying = database.query(tx, this.store.verify(this.ticket)).then(() => false, isEnded);
+    const { settings, store, connections } = this.state;
+    const verifying = settings.database
+      .query(tx, store.verify(this.ticket))
+      .then(() => false, isEnded);
     let ended = await within(waitMs, verifying);
     const isBusy = ended === TIMED_OUT;
     // The handler may have queued several statements.
     const deadline = Date.now() + CLEANUP_TIMEOUT_MS;
     while (ended === TIMED_OUT && Date.now() < deadline) {
+      const needsThisConnection = connections.isPoolFull();
       // If this fails, closing the connection still prevents the commit.
-      const canceling = this.store.cancel(this.ticket, this.connectionId).catch(() => undefined);
-      await within(CLEANUP_TIMEOUT_MS, canceling);
+      const canceling = store.cancel(this.ticket, this.connectionId).catch(() => undefined);
+      this.canceling = within(CLEANUP_TIMEOUT_MS, canceling, false);
+      if (needsThisConnection) break;
+      await this.canceling;
       ended = await within(BUSY_AFTER_MS, verifying);
     }
     this.thrown = { error, ended: ended === true };
@@ -126,36 +155,13 @@ export class Attempt<Tx> implements Plan<Tx> {
     return isBusy ? discardConnection(new Error("the handler's statement was canceled")) : error;
   }
 
-  private failed(last: unknown): Result {
-    const { error, ended } = this.thrown ?? { error: last, ended: isEnded(last) };
-    const ignored = !this.thrown && sqlState(last) === "25P02";
-    const commitFailed = this.stage === "commit" && !ended && !ignored;
-    let text = describe(ignored ? ignoredError() : error);
-    if (ended) {
-      const hint = this.store.isMySql
-        ? "rethrow a deadlock error, and do not commit, roll back or run DDL"
-        : "leave commit and rollback to the consumer";
-      const reported = this.thrown ? `. It reported: ${text}` : "";
-      text =
-        "the handler ended its transaction, so part of its effect may be stored. " +
-        `Hint: ${hint}${reported}`;
-    }
-    // On MySQL, a deadlock ends the transaction too.
-    const certain = ended && !this.store.isMySql;
-    const permanent = certain || error instanceof PermanentError;
-    const failure: Failure = {
-      error: text,
-      permanent,
-      ticket: commitFailed ? null : this.ticket,
-      ...(!permanent && postpones(error) && { postponement: postponementOf(error) }),
-    };
-    return { verdicts: this.verdicts, failure, ended: certain };
+  private faultOf(last: unknown): Fault {
+    const { thrown, ticket } = this;
+    if (thrown) return { error: thrown.error, ticket, ...(thrown.ended && { ended: "threw" }) };
+    if (isEnded(last)) return { error: last, ticket, ended: "returned" };
+    if (sqlState(last) === "25P02") return { error: ignoredError(), ticket };
+    return { error: last, ticket: this.stage === "commit" ? null : ticket };
   }
-}
-
-function postponementOf(error: Error): number | "outage" {
-  if (!(error instanceof RetryAfterError)) return "outage";
-  return Math.ceil(Math.min(error.delayMs, MAX_POSTPONEMENT_MS));
 }
 
 function isEnded(error: unknown): boolean {

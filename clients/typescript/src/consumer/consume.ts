@@ -2,15 +2,24 @@ import { describe, SetupError } from "../errors";
 import { type Health, Status } from "./health";
 import { Maintenance } from "./maintenance";
 import type { TypedMessage } from "./message";
-import { type BatchConsumerOptions, type ConsumerOptions, settingsOf } from "./options";
+import {
+  type AnyOptions,
+  type BatchConsumerOptions,
+  type ConsumerOptions,
+  type NonTransactionalBatchOptions,
+  type NonTransactionalOptions,
+  settingsOf,
+} from "./options";
 import { Queue } from "./queue";
 import { Scheduler } from "./scheduler";
 import type { Reader, Source } from "./source";
 import { State } from "./state";
-import { controller, outageBackoff, sleep, within } from "./waiting";
+import { outageBackoff, sleep, TIMED_OUT, within } from "./waiting";
 
 /** How long a shutdown waits for the last acknowledgements and report, and to leave the group. */
 const DISCONNECT_TIMEOUT_MS = 5000;
+/** How long a shutdown waits for the rollbacks of the handlers that it has abandoned. */
+const ROLLBACK_TIMEOUT_MS = 5000;
 
 /** A running consumer. It settles when the consumer has ended. */
 export interface Consumer extends Promise<void> {
@@ -18,28 +27,34 @@ export interface Consumer extends Promise<void> {
   health(): Health;
 }
 
+/** Runs a consumer whose handlers hold no connection. Each is called at least once. */
+export function consume<Tx>(
+  options: NonTransactionalOptions<Tx> | NonTransactionalBatchOptions<Tx>,
+): Consumer;
 /**
  * Applies each message of the consumer's queue and source once, until `signal` aborts. Outages do
  * not end it. Rejects with `SetupError` if the schema, a privilege or a codec is missing.
  */
 export function consume<Tx>(
+  // eslint-disable-next-line @typescript-eslint/unified-signatures -- keeps `Parameters<>` stable
   options: ConsumerOptions<Tx, TypedMessage> | BatchConsumerOptions<Tx, TypedMessage>,
-): Consumer {
+): Consumer;
+export function consume<Tx>(options: AnyOptions<Tx>): Consumer {
   const status = new Status();
   const running = run(options, status).finally(() => (status.stopped = true));
   return Object.assign(running, { health: () => status.health() });
 }
 
-async function run<Tx>(
-  options: ConsumerOptions<Tx, TypedMessage> | BatchConsumerOptions<Tx, TypedMessage>,
-  status: Status,
-): Promise<void> {
+async function run<Tx>(options: AnyOptions<Tx>, status: Status): Promise<void> {
   const settings = settingsOf(options);
   if (settings.signal?.aborted) return;
   const state = new State(settings, status);
   const { stopping } = state;
-  const drained = controller();
-  const scheduler = new Scheduler(state, () => reader.onRoom?.());
+  const scheduler = new Scheduler(state, () => {
+    // Waking the source for each message would cost more than it gains.
+    if (scheduler.hasRoom(0.9)) reader.onRoom?.();
+    queue.reconsider();
+  });
   const maintenance = new Maintenance(state, scheduler);
   const reader: Reader = {
     consumer: settings.name,
@@ -47,8 +62,8 @@ async function run<Tx>(
     maxPending: settings.maxPending,
     logger: settings.logger,
     stopping,
-    drained: drained.signal,
-    hasRoom: () => scheduler.hasRoom(),
+    drained: state.drained,
+    hasRoom: (factor) => scheduler.hasRoom(factor),
     submit: (delivery) => scheduler.submit(delivery),
     lost: (count) => maintenance.reportLoss(count),
     fetched(lag) {
@@ -57,10 +72,11 @@ async function run<Tx>(
     },
   };
   const { source } = settings;
-  const queue = new Queue(state, scheduler, () => {
+  const queue: Queue<Tx> = new Queue(state, scheduler, () => {
     if (source === undefined) reader.fetched();
   });
-  if (source === undefined) settings.logger.info?.("has no broker, and reads only its queue");
+  if (source === undefined) settings.logger.info("has no broker, and reads only its queue");
+  state.connections.warnIfPoolIsSmall();
   const started = untilReady(state, async () => (await queue.open()) && maintenance.start());
   const launch = (loop: () => Promise<void>): Promise<void> => started.then(loop).catch(state.fail);
   const reporting = launch(() => maintenance.keepReporting());
@@ -70,12 +86,26 @@ async function run<Tx>(
 
   await sleep(Infinity, stopping, settings.signal ?? stopping);
   state.stop();
-  await within(settings.shutdownTimeoutMs, scheduler.drain());
-  drained.abort();
+  await drain(state, scheduler);
   // A report or fetch that is still on its way must not follow the last one.
   const last = [reporting.then(() => maintenance.stop()), polling.then(() => queue.close())];
   await within(DISCONNECT_TIMEOUT_MS, Promise.all([...loops, ...last]));
-  if (state.errors.length > 0) throw state.errors[0];
+  if (state.errors.length === 0) return settings.logger.stopped("info", "a shutdown was requested");
+  settings.logger.stopped("error", describe(state.errors[0]));
+  throw state.errors[0];
+}
+
+/** Waits for the running handlers, and abandons those that outlast the shutdown timeout. */
+async function drain<Tx>(state: State<Tx>, scheduler: Scheduler<Tx>): Promise<void> {
+  const { shutdownTimeoutMs, logger } = state.settings;
+  const draining = scheduler.drain();
+  if ((await within(shutdownTimeoutMs, draining)) === TIMED_OUT) {
+    const why = `the shutdown timed out after ${shutdownTimeoutMs} ms`;
+    const busy = scheduler.abandon(why);
+    logger.warn(`${why}, and cancels the running handlers (${busy}). No retry attempt is used`);
+    await within(ROLLBACK_TIMEOUT_MS, draining);
+  }
+  state.markDrained();
 }
 
 /** Waits until the database works and `also` succeeds, or until the shutdown. */
@@ -114,14 +144,15 @@ async function keepPolling<Tx>(
   scheduler: Scheduler<Tx>,
   queue: Queue<Tx>,
 ): Promise<void> {
-  const { status, stopping } = state;
-  while (!stopping.aborted) {
-    if (!status.databaseAvailable) {
+  const { status, stopping, drained } = state;
+  // The handlers that a shutdown waits for still need their leases.
+  while (!drained.aborted) {
+    if (!status.databaseAvailable && !stopping.aborted) {
       await untilReady(state);
       continue;
     }
     scheduler.dispatch();
     const pause = await queue.read();
-    if (pause > 0) await state.poll.wait(pause, stopping);
+    if (pause > 0) await state.poll.wait(pause);
   }
 }

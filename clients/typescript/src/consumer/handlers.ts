@@ -1,6 +1,6 @@
 /** A table of handlers by event type. */
 import { checkFunction } from "../checks";
-import { describe, PermanentError } from "../errors";
+import { describe, PermanentError, UnknownTypeError } from "../errors";
 import { checkType, withType } from "../event-type";
 import { type Message, strictUtf8, type TypedMessage } from "./message";
 import { parserOf, type Validator } from "./validator";
@@ -20,14 +20,14 @@ export interface Handlers<Tx> {
   on<T>(type: string, validator: Validator<T>, handler: EventHandler<NoInfer<T>, Tx>): Handlers<Tx>;
   /** Acknowledges messages of these types without reading them. */
   ignore(...types: string[]): Handlers<Tx>;
-  /** Handles all other types, which are dead-lettered by default. */
+  /** Handles all other types. Without it, they throw `UnknownTypeError`. */
   otherwise(handler: Handler<Tx>): Handlers<Tx>;
 }
 
 /** The built-in type of this name needs TypeScript 5.4. */
 type NoInfer<T> = [T][T extends unknown ? 0 : never];
 
-/** Returns an empty table. `Tx` is the transaction of your database library. */
+/** Returns an empty table. `Tx` is the transaction of your database library, or a `Delivery`. */
 export function handlers<Tx = unknown>(): Handlers<Tx> {
   const entries = new Map<string, Handler<Tx>>();
   let fallback: Handler<Tx> | undefined;
@@ -44,7 +44,7 @@ export function handlers<Tx = unknown>(): Handlers<Tx> {
     const { type } = message;
     const handler = entries.get(type) ?? fallback;
     if (handler === undefined) {
-      throw new PermanentError(
+      throw new UnknownTypeError(
         `no handler for event type "${type}". Hint: add a handler, or ignore the type`,
       );
     }

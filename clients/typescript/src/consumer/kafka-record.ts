@@ -3,13 +3,13 @@ import { parseId } from "../checks";
 import { open } from "./envelope";
 import { positionId } from "./identity";
 import { headerText, validTime } from "./message";
-import type { Delivery } from "./source";
+import type { BrokerDelivery } from "./source";
 
 export function decode(
   { topic, partition }: { topic: string; partition: number },
   record: KafkaMessage,
   idHeader: string | undefined,
-): Pick<Delivery, "message" | "positionTime"> {
+): Pick<BrokerDelivery, "message" | "positionTime"> {
   const rawHeaders = record.headers ?? {};
   const headers = new Map(
     Object.entries(rawHeaders).map(([name, value]) => [

@@ -1,6 +1,6 @@
-import type { Admin, Consumer, EachBatchPayload, KafkaMessage } from "kafkajs";
+import type { Admin, Consumer, EachBatchPayload } from "kafkajs";
 import { describe, SetupError } from "../errors";
-import { decode } from "./kafka-record";
+import { Intake } from "./kafka-intake";
 import { Partition } from "./partition";
 import type { Reader } from "./source";
 import { sleep } from "./waiting";
@@ -8,7 +8,6 @@ import { sleep } from "./waiting";
 const COMMIT_INTERVAL_MS = 200;
 /** How many fetched partitions take turns to fill the room in memory. */
 const CONCURRENT_PARTITIONS = 64;
-const RECORDS_PER_TURN = 128;
 
 type Assignment = Record<string, number[]>;
 
@@ -24,8 +23,7 @@ interface Position {
 export class KafkaSession {
   private readonly partitions = new Map<string, Partition>();
   private readonly crashed = new AbortController();
-  /** The batches that wait for room. */
-  private readonly waiting: (() => void)[] = [];
+  private readonly intake: Intake;
   /** Undefined until the offsets of the latest assignment are known. */
   private assignment: Assignment | undefined;
   private joins = 0;
@@ -35,13 +33,14 @@ export class KafkaSession {
     private readonly consumer: Consumer,
     private readonly admin: Admin,
     private readonly reader: Reader,
-  ) {}
+  ) {
+    this.intake = new Intake(reader, this.partitions, (error) => this.crashed.abort(error));
+  }
 
   async run(topics: (string | RegExp)[]): Promise<void> {
     const { admin, consumer, reader } = this;
     const crashed = this.crashed.signal;
     this.listen();
-    reader.onRoom = () => this.waiting.shift()?.();
     try {
       await consumer.connect();
       await admin.connect();
@@ -56,8 +55,7 @@ export class KafkaSession {
       do {
         await sleep(COMMIT_INTERVAL_MS, reader.drained, crashed);
         if (crashed.aborted) throw explain(crashed.reason);
-        // Waiting batches send the heartbeats, and so notice a rebalance.
-        this.wakeAll();
+        this.intake.tick();
         await this.commit();
       } while (!reader.drained.aborted);
       // Messages may have finished during the previous commit.
@@ -65,6 +63,7 @@ export class KafkaSession {
     } finally {
       this.joins++;
       this.assignment = undefined;
+      this.intake.reset();
       for (const partition of this.partitions.values()) this.revoke(partition);
       await Promise.all([consumer.disconnect(), admin.disconnect()]);
     }
@@ -104,6 +103,7 @@ export class KafkaSession {
     const { admin, consumer, reader } = this;
     const join = ++this.joins;
     this.assignment = undefined;
+    this.intake.reset();
     for (const one of this.partitions.values()) {
       if (!assignment[one.topic]?.includes(one.partition)) this.revoke(one);
     }
@@ -170,11 +170,6 @@ export class KafkaSession {
   private revoke(partition: Partition): void {
     partition.revoked.abort();
     this.partitions.delete(nameOf(partition));
-    this.wakeAll();
-  }
-
-  private wakeAll(): void {
-    for (const wake of this.waiting.splice(0)) wake();
   }
 
   private async receive(payload: EachBatchPayload): Promise<void> {
@@ -192,54 +187,7 @@ export class KafkaSession {
     if (fetchedOffset !== undefined) this.retainedFrom(state, BigInt(fetchedOffset));
     state.fetched = BigInt(batch.lastOffset()) + 1n;
     state.highWatermark = BigInt(batch.highWatermark);
-    try {
-      await this.submitAll(state, payload);
-    } finally {
-      state.fetched = state.next;
-    }
-  }
-
-  /** Hands over the records as room becomes free. A rebalance ends this with an error. */
-  private async submitAll(state: Partition, payload: EachBatchPayload): Promise<void> {
-    const { reader } = this;
-    const { batch } = payload;
-    const { messages } = batch;
-    for (let taken = 0; this.isCurrent(state, payload);) {
-      const end = Math.min(taken + RECORDS_PER_TURN, messages.length);
-      const before = taken;
-      while (taken < end && reader.hasRoom()) this.submit(state, messages[taken++] as KafkaMessage);
-      if (taken > before) {
-        const last =
-          taken === messages.length
-            ? batch.lastOffset()
-            : (messages[taken - 1] as KafkaMessage).offset;
-        state.next = BigInt(last) + 1n;
-        // This only moves the fetch position, because autoCommit is off.
-        payload.resolveOffset(last);
-      }
-      if (reader.hasRoom()) this.waiting.shift()?.();
-      if (taken === messages.length) return;
-      if (!reader.hasRoom()) await new Promise<void>((resolve) => this.waiting.push(resolve));
-      await payload.heartbeat();
-    }
-  }
-
-  private isCurrent(state: Partition, payload: EachBatchPayload): boolean {
-    return payload.isRunning() && !state.revoked.signal.aborted && !this.reader.stopping.aborted;
-  }
-
-  private submit(state: Partition, record: KafkaMessage): void {
-    const entry = { offset: record.offset };
-    state.unfinished.add(entry);
-    const { message, positionTime } = decode(state, record, this.reader.idHeader);
-    this.reader.submit({
-      message,
-      positionTime,
-      partition: state.partition,
-      offset: record.offset,
-      revoked: state.revoked.signal,
-      acknowledge: () => state.unfinished.delete(entry),
-    });
+    await this.intake.receive(state, payload);
   }
 
   private async commit(): Promise<void> {

@@ -1,5 +1,5 @@
 import type { Scheduler } from "./scheduler";
-import { type State, inTime, reason } from "./state";
+import type { State } from "./state";
 import type { HeartbeatEvent, Progress } from "./store";
 import { Signal, sleep } from "./waiting";
 
@@ -7,7 +7,7 @@ const PRUNE_INTERVAL_MS = 3_600_000;
 
 /** Sends this process's heartbeats and progress reports, and prunes the inbox. @internal */
 export class Maintenance<Tx> {
-  private readonly signal = new Signal();
+  private readonly signal: Signal;
   private started = false;
   /** Deleted records that no heartbeat has carried yet. */
   private lost = 0;
@@ -16,7 +16,9 @@ export class Maintenance<Tx> {
   constructor(
     private readonly state: State<Tx>,
     private readonly scheduler: Scheduler<Tx>,
-  ) {}
+  ) {
+    this.signal = new Signal(state.stopping, state.drained);
+  }
 
   reportLoss(count: number): void {
     this.state.metrics.count("offsets_lost", count);
@@ -30,12 +32,13 @@ export class Maintenance<Tx> {
   }
 
   async keepReporting(): Promise<void> {
-    const { settings, status, stopping } = this.state;
-    while (!stopping.aborted) {
+    const { settings, status, stopping, drained } = this.state;
+    while (this.started && !drained.aborted) {
       const { finished } = this.scheduler;
       const progressed = status.fetched && (finished > this.finished || this.scheduler.isIdle());
-      if (await this.send(progressed ? "progress" : "alive")) this.finished = finished;
-      await this.signal.wait(settings.reportIntervalMs, stopping);
+      const event = progressed ? "progress" : "alive";
+      if (await this.send(stopping.aborted ? "stopping" : event)) this.finished = finished;
+      await this.signal.wait(settings.reportIntervalMs);
     }
   }
 
@@ -46,7 +49,7 @@ export class Maintenance<Tx> {
       try {
         if (await store.prune(inboxRetentionMs)) continue;
       } catch (error) {
-        settings.logger.warn(`cannot prune the inbox: ${reason(error)}`);
+        this.state.warn("cannot prune the inbox", error);
       }
       await sleep(PRUNE_INTERVAL_MS, stopping);
     }
@@ -62,14 +65,14 @@ export class Maintenance<Tx> {
   }
 
   private async send(event: HeartbeatEvent): Promise<boolean> {
-    const { settings, status, store } = this.state;
+    const { status, store } = this.state;
     const { lost } = this;
     try {
-      status.careful = await inTime(store.report(event, lost, this.progress()));
+      status.careful = await this.state.inTime(store.report(event, lost, this.progress()));
       this.lost -= lost;
       return true;
     } catch (error) {
-      settings.logger.warn(`cannot report progress: ${reason(error)}`);
+      this.state.warn("cannot report progress", error);
       return false;
     }
   }

@@ -1,19 +1,20 @@
 import { hostname } from "node:os";
-import { checkFunction, checkInteger, checkName, checkText, rejectUnknown } from "../checks";
+import {
+  checkChoice,
+  checkFunction,
+  checkInteger,
+  checkName,
+  checkText,
+  rejectUnknown,
+} from "../checks";
 import { type Database, schemaOf, type SchemaOption } from "../database";
 import { inTraceContext } from "../tracing";
+import type { Delivery } from "./delivery";
 import type { Handler } from "./handlers";
+import { Log, type Logger } from "./log";
 import type { Message, TypedMessage } from "./message";
 import type { Source } from "./source";
 import { MAX_DELAY_MS } from "./waiting";
-
-/** `console`, pino, winston and NestJS loggers all fit. */
-export interface Logger {
-  warn(message: string): void;
-  error(message: string): void;
-  /** Without it, and with `console`, such lines go to `warn`. */
-  info?(message: string): void;
-}
 
 /** A message that was stored as a dead letter. */
 export interface DeadLetter {
@@ -31,9 +32,11 @@ export interface ConsumerOptions<Tx, M extends Message = Message> extends Schema
   source?: Source | undefined;
   /** Applies one message. Only what it writes through `tx` takes effect exactly once. */
   handler: (message: M, tx: Tx) => unknown;
+  /** With `false`, the handler receives a `Delivery` instead of a transaction. Default: true. */
+  transactional?: true | undefined;
   /** Starts a graceful shutdown when it aborts. */
   signal?: AbortSignal | undefined;
-  /** How many handlers run at once. Each uses one connection. Default: 4. */
+  /** How many handlers run at once. Each transaction uses one connection. Default: 4. */
   workers?: number | undefined;
   /** Attempts before a message is dead-lettered. Default: 12. */
   maxAttempts?: number | undefined;
@@ -45,6 +48,8 @@ export interface ConsumerOptions<Tx, M extends Message = Message> extends Schema
   handlerTimeoutMs?: number | undefined;
   /** With `block_key`, later messages of a key wait for its dead letter. Default: `skip`. */
   onDead?: "skip" | "block_key" | undefined;
+  /** What follows an event type that `handlers()` has no entry for. Default: `retry`. */
+  onUnknownType?: "retry" | "dead_letter" | undefined;
   /** Called after a dead letter is committed. Its errors are only logged. */
   onDeadLetter?: ((letter: DeadLetter) => unknown) | undefined;
   /** The most unfinished messages from the broker in memory. Default: 1,000. */
@@ -75,21 +80,51 @@ export interface BatchConsumerOptions<Tx, M extends Message = Message> extends O
   batchSize?: number | undefined;
 }
 
-type AnyOptions<Tx> = Omit<ConsumerOptions<Tx>, "handler"> &
-  Partial<Pick<ConsumerOptions<Tx, TypedMessage>, "handler">> &
-  Partial<Pick<BatchConsumerOptions<Tx, TypedMessage>, "batchHandler" | "batchSize">>;
+export interface NonTransactionalOptions<Tx> extends Omit<
+  ConsumerOptions<Tx>,
+  "handler" | "transactional"
+> {
+  transactional: false;
+  /** Handles one message, at least once. `message.id` serves as an idempotency key. */
+  handler: Handler<Delivery<Tx>>;
+  /**
+   * The most connections that the workers share. It stays below the pool's size, because the
+   * consumer needs one more. Default: 8, or the pool's size less 2 if that is smaller.
+   */
+  connections?: number | undefined;
+}
+
+export interface NonTransactionalBatchOptions<Tx> extends Omit<
+  NonTransactionalOptions<Tx>,
+  "handler"
+> {
+  /** Handles messages, at least once. Those of one key are in order. */
+  batchHandler: BatchHandler<Delivery<Tx>>;
+  /** The most messages for one call. Default: 256. */
+  batchSize?: number | undefined;
+}
+
+export type BatchHandler<Tx> = (messages: TypedMessage[], tx: Tx) => unknown;
+
+export interface AnyOptions<Tx> extends Omit<
+  NonTransactionalBatchOptions<Tx>,
+  "batchHandler" | "transactional"
+> {
+  transactional?: boolean | undefined;
+  handler?: Handler<never>;
+  batchHandler?: BatchHandler<never>;
+}
 
 type WithoutDefault =
-  "source" | "signal" | "schema" | "inboxRetentionMs" | "idHeader" | "onDeadLetter";
-type WithDefault<Tx> = Exclude<
-  keyof BatchConsumerOptions<Tx>,
-  WithoutDefault | "progressIntervalMs"
->;
+  "source" | "signal" | "schema" | "inboxRetentionMs" | "idHeader" | "onDeadLetter" | "connections";
+type Replaced = "progressIntervalMs" | "handler" | "batchHandler" | "logger";
 
 /** Validated options with their defaults. A single handler is a batch handler for one message. */
-export type Settings<Tx> = Pick<ConsumerOptions<Tx>, WithoutDefault> & {
-  [Name in WithDefault<Tx>]: NonNullable<BatchConsumerOptions<Tx, TypedMessage>[Name]>;
-};
+export type Settings<Tx> = Pick<AnyOptions<Tx>, WithoutDefault> & {
+  [Name in Exclude<keyof AnyOptions<Tx>, WithoutDefault | Replaced>]: NonNullable<
+    AnyOptions<Tx>[Name]
+  >;
+} & { batchHandler: BatchHandler<Tx | Delivery<Tx>>; logger: Log };
 
 export function settingsOf<Tx>({
   name,
@@ -100,13 +135,16 @@ export function settingsOf<Tx>({
   batchSize,
   signal,
   schema,
+  transactional = true,
   workers = 4,
+  connections,
   maxAttempts = 12,
   initialBackoffMs = 1000,
   maxBackoffMs = 300_000,
   shutdownTimeoutMs = 10_000,
   handlerTimeoutMs = 600_000,
   onDead = "skip",
+  onUnknownType = "retry",
   onDeadLetter,
   maxPending = 1000,
   progressIntervalMs = 10_000,
@@ -123,9 +161,7 @@ export function settingsOf<Tx>({
   if (handler !== undefined && (batchHandler ?? batchSize) !== undefined) {
     throw new TypeError("pass either handler, or batchHandler with an optional batchSize");
   }
-  if (!["skip", "block_key"].includes(onDead)) {
-    throw new TypeError('onDead must be "skip" or "block_key"');
-  }
+  if (connections !== undefined) checkInteger("connections", connections, 1, 10_000);
   if (onDeadLetter !== undefined) checkFunction("onDeadLetter", onDeadLetter);
   if (!hasMethods(database, "transaction", "query")) {
     throw new TypeError("database must be the result of database(), such as database(pool)");
@@ -142,17 +178,19 @@ export function settingsOf<Tx>({
   if (inboxRetentionMs !== undefined) {
     checkInteger("inboxRetentionMs", inboxRetentionMs, 1, Number.MAX_SAFE_INTEGER);
   }
-  const line = (message: string): string => oneLine(`consumer "${name}": ${message}`);
   return {
     name,
     database,
     source: source?.inbox === undefined ? source : undefined,
-    batchHandler: batchHandler
+    batchHandler: (batchHandler
       ? checkFunction("batchHandler", batchHandler)
-      : forOne(checkFunction("handler", handler)),
+      : forOne(checkFunction("handler", handler))) as Settings<Tx>["batchHandler"],
     batchSize: batchHandler ? checkInteger("batchSize", batchSize ?? 256, 1, 100_000) : 1,
     handlerTimeoutMs: checkInteger("handlerTimeoutMs", handlerTimeoutMs, 1, MAX_DELAY_MS),
-    onDead,
+    onDead: checkChoice("onDead", onDead, "skip", "block_key"),
+    onUnknownType: checkChoice("onUnknownType", onUnknownType, "retry", "dead_letter"),
+    transactional: checkChoice("transactional", transactional, true, false),
+    connections,
     onDeadLetter,
     maxPending: checkInteger("maxPending", maxPending, 1, 2 ** 31 - 1),
     signal,
@@ -166,26 +204,11 @@ export function settingsOf<Tx>({
     instance: checkName("instance", instance),
     inboxRetentionMs,
     idHeader: idHeader === undefined ? undefined : checkText("idHeader", idHeader),
-    logger: {
-      warn: (message) => logger.warn(line(message)),
-      error: (message) => logger.error(line(message)),
-      info(message) {
-        // `console.info` would write into the application's standard output.
-        if (logger.info && logger !== console) logger.info(line(message));
-        else logger.warn(line(message));
-      },
-    },
+    logger: new Log(name, logger),
   };
 }
 
-/** An error can quote a payload, which must not forge a line of the log output. */
-function oneLine(text: string): string {
-  return text.replace(/[\p{Cc}\u2028\u2029]/gu, (found) =>
-    found === "\n" ? "\\n" : `\\u${found.charCodeAt(0).toString(16).padStart(4, "0")}`,
-  );
-}
-
-export function forOne<Tx>(handler: Handler<Tx>): Settings<Tx>["batchHandler"] {
+export function forOne<Tx>(handler: Handler<Tx>): BatchHandler<Tx> {
   return (messages, tx) => {
     const message = messages[0] as TypedMessage;
     return inTraceContext(message.headers, () => handler(message, tx));

@@ -9,6 +9,8 @@ export class Partition {
   committed: bigint | undefined;
   /** A record is here twice if KafkaJS fetched it again after a rebalance. */
   readonly unfinished = new Set<{ offset: string }>();
+  /** The size of the unfinished payloads. */
+  bytes = 0;
 
   constructor(
     readonly topic: string,

@@ -1,7 +1,9 @@
-/** Reads the consumer's queue in the database. */
-import { rootMessage, SetupError } from "../errors";
+/** Decides when and how much to fetch from the consumer's queue in the database. */
+import { SetupError } from "../errors";
+import { MAX_PENDING_BYTES } from "./lanes";
+import { Leases } from "./leases";
 import type { Scheduler } from "./scheduler";
-import { type State, inTime, reason } from "./state";
+import type { State } from "./state";
 
 /** The longest time between two fetches, which also renew and release the leases of lanes. */
 const RENEW_MS = 1000;
@@ -9,92 +11,117 @@ const RENEW_MS = 1000;
 const MIN_PAUSE_MS = 10;
 const MAX_PAUSE_MS = 200;
 const PAUSES_PER_IDLE_TIME = 8;
+/** A fetch's cost grows with the held lanes. One that adds few rows to many waits this long. */
+const TOP_UP_PAUSE_MS = 25;
+const LANES_PER_TOP_UP_ROW = 4;
 /** What one call of `inbox_due` can return. */
 const DUE_ROWS = 256;
 
 /** @internal */
 export class Queue<Tx> {
+  private readonly leases: Leases<Tx>;
   private fetchedAt = -Infinity;
   private rowsAt = performance.now();
+  /** The end of the pause that `read` has returned, if the workers may shorten it. */
+  private wakeAt = -Infinity;
   /** Whether the last fetch returned so many rows that more probably wait. */
-  private eager = false;
+  private eager = true;
   private mayHoldLeases = false;
 
   constructor(
     private readonly state: State<Tx>,
     private readonly scheduler: Scheduler<Tx>,
     private readonly onFetched: () => void,
-  ) {}
+  ) {
+    this.leases = new Leases(state, scheduler);
+  }
 
-  /** Finds out whether the schema has `inbox_fetch`. Returns false if the database failed. */
+  /** Finds out which functions the schema has. Returns false if the database failed. */
   async open(): Promise<boolean> {
-    const { settings, store } = this.state;
-    if (!store.hasQueue) return true;
+    const { state } = this;
     try {
-      await inTime(store.fetch("", 0));
+      await state.inTime(state.store.detectSchema());
       return true;
     } catch (error) {
-      if (!(error instanceof SetupError)) {
-        settings.logger.warn(`cannot read the queue: ${reason(error)}`);
-        return false;
-      }
-      const problem = `cannot call inbox_fetch: ${rootMessage(error)}`;
-      const hint = "Hint: run `outbox migrate`, and restart the consumer";
-      if (settings.source === undefined) {
-        const text = `${problem}. A consumer without a broker needs it. ${hint}`;
-        throw new SetupError(text, { cause: error.cause });
-      }
-      settings.logger.warn(`${problem}. Failing messages can slow down the others. ${hint}`);
-      store.hasQueue = false;
-      return true;
+      if (error instanceof SetupError) throw error;
+      state.warn("cannot read the queue", error);
+      return false;
     }
   }
 
   /** Hands messages to the workers, if they have room. Returns the time until the next call. */
   async read(): Promise<number> {
-    const { state, scheduler } = this;
+    const { state, scheduler, leases } = this;
     const { settings, store } = state;
+    this.wakeAt = -Infinity;
+    if (state.stopping.aborted && !this.mayHoldLeases) return RENEW_MS;
     try {
-      if (store.hasQueue) return await this.fetch();
-      if (scheduler.deferredJobs < Math.max(settings.maxPending, DUE_ROWS)) {
-        scheduler.submitDeferred(await inTime(store.due()));
+      if (store.hasQueue) {
+        if (leases.giveBack() || this.dueAt() <= performance.now()) await this.fetch();
+        this.wakeAt = Math.min(this.dueAt(), leases.giveBackAt);
+        return Math.ceil(this.wakeAt - performance.now());
+      }
+      state.fetchDue = false;
+      if (scheduler.fromQueue.jobs < Math.max(settings.maxPending, DUE_ROWS)) {
+        scheduler.submitDeferred(await state.inTime(store.due()), DUE_ROWS);
       }
     } catch (error) {
       if (error instanceof SetupError) throw error;
-      if (await state.probe()) settings.logger.warn(`cannot read the queue: ${reason(error)}`);
+      if (await state.probe()) state.warn("cannot read the queue", error);
     }
     return RENEW_MS;
   }
 
+  /** Ends the pause if the workers now need a fetch sooner. */
+  reconsider(): void {
+    if (this.dueAt() < this.wakeAt) this.state.poll.set();
+  }
+
   /** Lets other processes take this one's lanes at once. */
   async close(): Promise<void> {
-    const { settings, store } = this.state;
+    this.leases.close();
     try {
-      if (this.mayHoldLeases) await store.fetch("", 0);
+      if (this.mayHoldLeases) await this.state.store.fetch("", 0, 1);
     } catch (error) {
-      settings.logger.warn(`cannot release the queue's keys: ${reason(error)}`);
+      this.state.warn("cannot release the queue's keys", error);
     }
   }
 
-  private async fetch(): Promise<number> {
-    const { state, scheduler } = this;
-    const room = scheduler.queueRoom();
-    if (room > 0 || performance.now() - this.fetchedAt >= RENEW_MS) {
-      this.mayHoldLeases = true;
-      const jobs = await inTime(state.store.fetch(scheduler.heldLanes(), room));
-      scheduler.submitDeferred(jobs);
-      this.fetchedAt = performance.now();
-      if (jobs.length > 0) this.rowsAt = this.fetchedAt;
-      if (room > 0) this.eager = jobs.length * 4 >= room;
-      this.onFetched();
-    }
-    const now = performance.now();
-    const untilRenewal = Math.max(this.fetchedAt + RENEW_MS - now, 1);
-    // The workers end the wait when they have room again.
-    if (scheduler.queueRoom() === 0) return untilRenewal;
-    if (this.eager) return 0;
-    if (state.settings.source) return untilRenewal;
-    const pause = (now - this.rowsAt) / PAUSES_PER_IDLE_TIME;
+  private async fetch(): Promise<void> {
+    const { state, scheduler, leases } = this;
+    const [room, beganAt] = [this.room(), performance.now()];
+    const { laneRows } = scheduler.window;
+    this.mayHoldLeases = true;
+    if (room > 0) state.fetchDue = false;
+    const jobs = await state.inTime(state.store.fetch(leases.held(), room, laneRows));
+    leases.renewed(beganAt);
+    scheduler.submitDeferred(jobs, laneRows);
+    this.fetchedAt = performance.now();
+    if (jobs.length > 0) this.rowsAt = this.fetchedAt;
+    if (room > 0) this.eager = jobs.length * 4 >= room;
+    // What was given back may still be there when a worker becomes free.
+    else if (scheduler.stalled) this.eager = true;
+    this.onFetched();
+  }
+
+  /** Returns how many messages to ask for. */
+  private room(): number {
+    const { exclusive, stalled, fromQueue, window, idleWorkers } = this.scheduler;
+    if (exclusive || stalled || this.state.stopping.aborted) return 0;
+    return fromQueue.bytes < MAX_PENDING_BYTES ? window.room(fromQueue.jobs, idleWorkers) : 0;
+  }
+
+  private dueAt(): number {
+    const room = this.room();
+    if (room === 0) return this.fetchedAt + RENEW_MS;
+    const isTopUp = room * LANES_PER_TOP_UP_ROW < this.scheduler.fromQueue.byName.size;
+    return this.fetchedAt + Math.max(this.pause(), isTopUp ? TOP_UP_PAUSE_MS : 0);
+  }
+
+  private pause(): number {
+    if (this.eager || this.state.fetchDue) return 0;
+    if (this.state.settings.source) return RENEW_MS;
+    const pause = (this.fetchedAt - this.rowsAt) / PAUSES_PER_IDLE_TIME;
     return Math.min(Math.max(pause, MIN_PAUSE_MS), MAX_PAUSE_MS);
   }
 }

@@ -1,5 +1,5 @@
 import type { Received } from "./message";
-import type { Logger } from "./options";
+import type { Logger } from "./log";
 
 /** Where a consumer reads. `kafka()` and `rabbitmq()` create one. */
 export interface Source {
@@ -34,15 +34,15 @@ export interface Reader {
   fetched(lag?: () => number): void;
   /** Reports records that the broker deleted unread. */
   lost(count: number): void;
-  /** Whether the consumer holds fewer messages than it may. */
-  hasRoom(): boolean;
+  /** Whether the consumer holds less than `factor` times its limits. Default: 1. */
+  hasRoom(factor?: number): boolean;
   /** Called when there is room again. The source sets it. */
   onRoom?: () => void;
-  submit(delivery: Delivery): void;
+  submit(delivery: BrokerDelivery): void;
 }
 
 /** @internal */
-export interface Delivery {
+export interface BrokerDelivery {
   readonly message: Received;
   readonly partition: number;
   readonly offset: string;

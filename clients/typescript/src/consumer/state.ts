@@ -1,4 +1,6 @@
 import { rootMessage, SetupError } from "../errors";
+import { Completer } from "./completer";
+import { Connections, NoResponseError } from "./connections";
 import type { Status } from "./health";
 import { Metrics } from "./metrics";
 import type { Settings } from "./options";
@@ -6,22 +8,30 @@ import { Store } from "./store";
 import { Signal, controller, MAX_DELAY_MS, TIMED_OUT, within } from "./waiting";
 
 const DATABASE_TIMEOUT_MS = 10_000;
-const UNAVAILABLE_LOG_INTERVAL_MS = 10_000;
+/** A call that takes this long may be waiting for a connection. */
+const SLOW_CALL_MS = 5000;
 /** The regular poll finds the retries that get no timer. */
 const MAX_RETRY_TIMERS = 1000;
+const NO_ATTEMPT = ". No retry attempt is used";
 
 /** What the parts of one running consumer share. @internal */
 export class State<Tx> {
   readonly store: Store<Tx>;
   readonly metrics: Metrics;
-  /** Wakes the loop that reads the queue and waits for the end of an outage. */
-  readonly poll = new Signal();
+  readonly connections: Connections<Tx>;
+  readonly completer: Completer<Tx>;
   /** The errors that have ended the consumer. */
   readonly errors: unknown[] = [];
   private readonly stopper = controller();
   readonly stopping = this.stopper.signal;
+  private readonly drainer = controller();
+  /** Aborts after `stopping`, when the workers have finished or were abandoned. */
+  readonly drained = this.drainer.signal;
+  /** Wakes the loop that reads the queue and waits for the end of an outage. */
+  readonly poll = new Signal(this.stopping, this.drained);
+  /** Whether to fetch as soon as there is room. */
+  fetchDue = false;
   private warning = "";
-  private unavailableLoggedAt = -Infinity;
   private retryTimers = 0;
 
   constructor(
@@ -30,10 +40,16 @@ export class State<Tx> {
   ) {
     this.store = new Store(settings);
     this.metrics = new Metrics(settings.name);
+    this.connections = new Connections(settings);
+    this.completer = new Completer(this.store, this.connections);
   }
 
   stop(): void {
     this.stopper.abort();
+  }
+
+  markDrained(): void {
+    this.drainer.abort();
   }
 
   readonly fail = (error: unknown): void => {
@@ -47,17 +63,13 @@ export class State<Tx> {
     this.retryTimers++;
     setTimeout(() => {
       this.retryTimers--;
-      this.poll.set();
+      this.fetchSoon();
     }, ms).unref();
   }
 
-  logUnavailable(error: string): void {
-    const now = performance.now();
-    if (now - this.unavailableLoggedAt < UNAVAILABLE_LOG_INTERVAL_MS) return;
-    this.unavailableLoggedAt = now;
-    this.settings.logger.warn(
-      `the handler reported that a service is unavailable: ${error}. No retry attempt is used`,
-    );
+  fetchSoon(): void {
+    if (!this.fetchDue) this.poll.set();
+    this.fetchDue = true;
   }
 
   /** Returns whether the database works. Rejects if the schema or a privilege is missing. */
@@ -65,7 +77,7 @@ export class State<Tx> {
     const { settings, status, store } = this;
     try {
       // The store discards the connection of a failed call.
-      const warning = await inTime(store.check().catch(() => store.check()));
+      const warning = await this.inTime(store.check().catch(() => store.check()));
       if (warning !== "" && warning !== this.warning) settings.logger.warn(warning);
       this.warning = warning;
       status.databaseAvailable = true;
@@ -73,19 +85,40 @@ export class State<Tx> {
       if (error instanceof SetupError) throw error;
       if (status.databaseAvailable) this.metrics.count("inbox_outages");
       status.databaseAvailable = false;
-      settings.logger.warn(`database unavailable: ${reason(error)}. No retry attempt is used`);
+      this.warn("database unavailable", error, NO_ATTEMPT);
     }
     return status.databaseAvailable;
   }
+
+  /** Like `probe`, for a worker. Hundreds of them need not each find the same outage. */
+  databaseWorks(): Promise<boolean> {
+    return this.connections.use(async () => this.status.databaseAvailable && (await this.probe()));
+  }
+
+  /** Reports a worker's error that no handler has caused. */
+  async inboxFailed(error: unknown): Promise<void> {
+    if (this.connections.reportExhaustion(error)) return;
+    if (await this.databaseWorks()) this.warn("cannot use the inbox", error, NO_ATTEMPT);
+  }
+
+  /** Logs a failed call to the database, or the exhausted pool that has caused it. */
+  warn(problem: string, error: unknown, suffix = ""): void {
+    if (this.connections.reportExhaustion(error)) return;
+    const reason = error instanceof SetupError ? error.message : rootMessage(error);
+    this.settings.logger.warn(`${problem}: ${reason}${suffix}`);
+  }
+
+  /** Rejects if a call to the database gets no response. */
+  async inTime<T>(call: Promise<T>): Promise<T> {
+    let result = await within(SLOW_CALL_MS, call, false);
+    if (result !== TIMED_OUT) return result;
+    this.connections.reportExhaustion(noResponse(SLOW_CALL_MS));
+    result = await within(DATABASE_TIMEOUT_MS - SLOW_CALL_MS, call, false);
+    if (result === TIMED_OUT) throw noResponse(DATABASE_TIMEOUT_MS);
+    return result;
+  }
 }
 
-/** Rejects if a call to the database gets no response. */
-export async function inTime<T>(call: Promise<T>): Promise<T> {
-  const result = await within(DATABASE_TIMEOUT_MS, call, false);
-  if (result === TIMED_OUT) throw new Error(`no response within ${DATABASE_TIMEOUT_MS / 1000} s`);
-  return result;
-}
-
-export function reason(error: unknown): string {
-  return error instanceof SetupError ? error.message : rootMessage(error);
+function noResponse(ms: number): Error {
+  return new NoResponseError(`no response within ${ms / 1000} s`);
 }

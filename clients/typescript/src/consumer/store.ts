@@ -2,24 +2,25 @@
 import { randomUUID } from "node:crypto";
 import { storable } from "../checks";
 import { plain, type Query, schemaOf, sql, type Statement, withHint } from "../database";
-import { discardConnection } from "../errors";
+import { discardConnection, rootMessage, SetupError } from "../errors";
 import * as mysql from "../mysql";
 import { shortcuts, unchecked } from "../transaction";
 import type { Failure, Job } from "./job";
 import type { Settings } from "./options";
-import { emptyEnvelope, packEnvelope, unpackEnvelope } from "./stored";
+import { columns, firstText, JOB_COLUMNS, jobOf, text } from "./rows";
+import { packEnvelope } from "./stored";
+import { parseVerdicts, type Verdict } from "./verdict";
 
 const PRUNE_ROWS = 10_000;
 /** MySQL adds a prefix, and cuts at 4,096 bytes even inside a character. */
 const MAX_ERROR_BYTES = 3900;
-const JOB_COLUMNS = `reference, attempts::text, alone::integer::text, "partition"::text,
-  "offset"::text, encode(key, 'base64') as key, encode(payload, 'base64') as payload,
-  encode(envelope, 'base64') as envelope`;
+/** From this size on, MySQL's `inbox_claim_recorded` is the cheaper claim. It needs no record. */
+const MYSQL_SET_BASED_JOBS = 4;
 
 /** A PostgreSQL type and a value. */
 type Argument = [type: string, value: string | Buffer | number | boolean | bigint | null];
 
-export type HeartbeatEvent = "start" | "alive" | "progress" | "stop";
+export type HeartbeatEvent = "start" | "alive" | "progress" | "stopping" | "stop";
 
 export interface Progress {
   waitsSince: Date | undefined;
@@ -36,6 +37,8 @@ export class Store<Tx> {
   readonly isMySql: boolean;
   /** If false, `inbox_due` and `inbox_defer` stand in for `inbox_fetch` and `inbox_requeue`. */
   hasQueue = true;
+  /** Whether the schema has `inbox_fetch_lanes`, and the functions that came with it. */
+  hasRuns = true;
   private readonly run = randomUUID().replaceAll("-", "");
   private readonly schema: string;
 
@@ -45,8 +48,31 @@ export class Store<Tx> {
   }
 
   /** Fails unless a message could be applied now. Returns a warning to log, or an empty string. */
-  async check(): Promise<string> {
-    return firstText(await this.once(this.call("inbox_check", [])));
+  check(): Promise<string> {
+    return this.value("inbox_check", []);
+  }
+
+  /** Falls back to an older schema's functions. Rejects if the consumer cannot work with those. */
+  async detectSchema(): Promise<void> {
+    if (!this.hasRuns) return;
+    const { source, transactional, logger } = this.settings;
+    for (const name of ["inbox_fetch", "inbox_fetch_lanes"]) {
+      const hasQueue = name !== "inbox_fetch";
+      try {
+        await this.fetchRows("", 0, hasQueue ? 1 : undefined);
+      } catch (error) {
+        if (!(error instanceof SetupError)) throw error;
+        const explain = (effect: string): string =>
+          `cannot call ${name}: ${rootMessage(error)}. ${effect}. ` +
+          "Hint: run `outbox migrate`, and restart the consumer";
+        if (!transactional || !(hasQueue || source)) {
+          const who = transactional ? "consumer without a broker" : "handler without a transaction";
+          throw new SetupError(explain(`A ${who} needs it`), { cause: error.cause });
+        }
+        Object.assign(this, { hasQueue, hasRuns: false });
+        return logger.warn(explain("Failing messages and crashes can slow down the others"));
+      }
+    }
   }
 
   /** Returns the IDs of records that have none of their own. */
@@ -66,23 +92,44 @@ export class Store<Tx> {
     });
   }
 
-  async start(jobs: Job[], alone: boolean): Promise<void> {
-    await this.once(
-      this.call("inbox_start", [
-        ["text", references(jobs)],
-        ["uuid", this.run],
-        ["boolean", alone],
-      ]),
-    );
+  /** Records an attempt. If it may not begin, this returns each job's suspect limit instead. */
+  async record(jobs: Job[]): Promise<number[]> {
+    const { suspectLimit, alone } = jobs[0] as Job;
+    const attempt: Argument[] = [references(jobs), ["uuid", this.run]];
+    if (!this.hasRuns) {
+      await this.once(this.call("inbox_start", [...attempt, ["boolean", alone]]));
+      return [];
+    }
+    attempt.push(["integer", suspectLimit], ["boolean", alone]);
+    const limits = await this.value("inbox_record", attempt);
+    return limits === "" ? [] : limits.split(",").map(Number);
   }
 
-  claim(jobs: Job[], started: boolean): Statement {
-    return this.call("inbox_claim", [
-      ["text", references(jobs)],
-      ["integer", jobs[0]?.attempts ?? null],
-      ["boolean", started],
-      ["bigint", this.settings.handlerTimeoutMs],
-    ]);
+  claim(jobs: Job[], recorded: boolean): Statement {
+    const timeout: Argument = ["bigint", this.settings.handlerTimeoutMs];
+    const isLarge = this.isMySql && jobs.length >= MYSQL_SET_BASED_JOBS;
+    return (recorded || isLarge) && this.hasRuns
+      ? this.call("inbox_claim_recorded", [...claimed(jobs), timeout])
+      : this.call("inbox_claim", [...claimed(jobs), ["boolean", recorded], timeout]);
+  }
+
+  /** Commits a claim by itself. */
+  complete(jobs: Job[], recorded: boolean): Promise<Verdict[]> {
+    return this.transaction(async (query) => {
+      const [letters = ""] = firstText(await query(this.claim(jobs, recorded))).split(" ");
+      return parseVerdicts(letters);
+    });
+  }
+
+  /** Returns the verdicts that a claim would return now. */
+  async peek(jobs: Job[], recorded: boolean): Promise<Verdict[]> {
+    return parseVerdicts(await this.value("inbox_peek", [...claimed(jobs), ["boolean", recorded]]));
+  }
+
+  /** Returns for each of a broker's jobs whether its key is about to leave the queue. */
+  async draining(jobs: Job[]): Promise<boolean[]> {
+    const flags = this.hasRuns ? await this.value("inbox_draining", [references(jobs)]) : "";
+    return jobs.map((_, n) => flags[n] === "1");
   }
 
   /** On PostgreSQL, the handler may have set a role that cannot call `inbox_verify`. */
@@ -102,7 +149,21 @@ export class Store<Tx> {
     );
   }
 
-  async requeue(job: Job, failure: Failure | undefined, retryMs: number | null): Promise<Deferred> {
+  /** Moves jobs that have not failed to the queue, in one transaction. */
+  requeueAll(jobs: Job[]): Promise<Deferred[]> {
+    return this.transaction(async (query) => {
+      const results = [];
+      for (const job of jobs) results.push(await this.requeue(job, undefined, null, query));
+      return results;
+    });
+  }
+
+  async requeue(
+    job: Job,
+    failure: Failure | undefined,
+    retryMs: number | null,
+    query: Query = (statement) => this.once(statement),
+  ): Promise<Deferred> {
     const { message } = job;
     const pairs = Object.entries(message.headers).map((header) => header.map(storable));
     const statement = this.call(
@@ -130,7 +191,7 @@ export class Store<Tx> {
       ],
       "outcome, attempts::text, error",
     );
-    const [outcome, attempts, error] = columns((await this.once(statement))[0]).map(text);
+    const [outcome, attempts, error] = columns((await query(statement))[0]).map(text);
     return {
       outcome: outcome as Deferred["outcome"],
       attempts: Number(attempts),
@@ -139,28 +200,15 @@ export class Store<Tx> {
   }
 
   /** Renews the leases of the `held` lanes, releases the others, and leases further ones. */
-  async fetch(held: string, maxRows: number): Promise<Job[]> {
-    const { database, batchSize } = this.settings;
-    const statement = this.call(
-      "inbox_fetch",
-      [
-        ["uuid", this.run],
-        ["text", held],
-        ["integer", maxRows],
-      ],
-      JOB_COLUMNS,
-    );
-    const fetching = shortcuts(database).fetch?.(statement) ?? this.once(statement);
-    const rows = await fetching.catch((error: unknown) => {
-      throw withHint(error);
-    });
-    return rows.map((row) => this.jobOf(row, batchSize));
+  async fetch(held: string, maxRows: number, laneRows: number): Promise<Job[]> {
+    const rows = await this.fetchRows(held, maxRows, this.hasRuns ? laneRows : undefined);
+    return rows.map((row) => jobOf(row, this.settings.batchSize, this.isMySql));
   }
 
   /** Returns the messages whose turn has come, on a schema without `inbox_fetch`. */
   async due(): Promise<Job[]> {
     const rows = await this.once(this.call("inbox_due", [], JOB_COLUMNS));
-    return rows.map((row) => this.jobOf(row, 1));
+    return rows.map((row) => jobOf(row, 1, this.isMySql));
   }
 
   /** Returns whether the process must be careful. */
@@ -179,10 +227,7 @@ export class Store<Tx> {
           ]),
         );
       }
-      const rows = await query(
-        this.call("inbox_heartbeat", [instance, ["text", event], ["bigint", lost]]),
-      );
-      return ["true", "1"].includes(firstText(rows));
+      return ["true", "1"].includes(firstText(await query(this.heartbeat(instance, event, lost))));
     });
   }
 
@@ -197,41 +242,37 @@ export class Store<Tx> {
     });
   }
 
-  private jobOf(row: unknown, batchSize: number): Job {
-    const [name, failures, isolated, partition, offset, key, payload, stored] = columns(row);
-    const [reference, attempts, alone] = [
-      text(name),
-      Number(text(failures)),
-      text(isolated) === "1",
-    ];
-    const envelope = unpackEnvelope(this.bytes(stored));
-    const job: Job = {
-      message: {
-        id: mysql.uuidText(reference.slice(0, 32)),
-        key: key === null ? null : this.bytes(key),
-        payload: this.bytes(payload),
-        ...(envelope ?? emptyEnvelope()),
-      },
-      reference,
-      partition: Number(text(partition)),
-      offset: text(offset),
-      delivery: undefined,
-      attempts,
-      alone,
-      positionTime: undefined,
-      limit: attempts === 0 && !alone ? batchSize : 1,
-      pauses: 0,
-      status: "open",
-    };
-    if (envelope === undefined) {
-      const error = "the envelope of the deferred message cannot be read";
-      job.deferral = { error, permanent: true, ticket: null };
+  private heartbeat(instance: Argument, event: HeartbeatEvent, lost: number): Statement {
+    if (!this.hasRuns) {
+      const known = event === "stopping" ? "alive" : event;
+      return this.call("inbox_heartbeat", [instance, ["text", known], ["bigint", lost]]);
     }
-    return job;
+    return this.call("inbox_run_heartbeat", [
+      instance,
+      ["uuid", this.run],
+      ["text", event],
+      ["bigint", lost],
+      ["integer", this.settings.reportIntervalMs],
+    ]);
   }
 
-  private bytes(value: unknown): Buffer {
-    return this.isMySql ? Buffer.from(value as Uint8Array) : Buffer.from(value as string, "base64");
+  private fetchRows(held: string, maxRows: number, laneRows?: number): Promise<unknown[]> {
+    const values: Argument[] = [
+      ["uuid", this.run],
+      ["text", held],
+      ["integer", maxRows],
+    ];
+    const statement = laneRows
+      ? this.call("inbox_fetch_lanes", [...values, ["integer", laneRows]], JOB_COLUMNS)
+      : this.call("inbox_fetch", values, JOB_COLUMNS);
+    const fetching = shortcuts(this.settings.database).fetch?.(statement) ?? this.once(statement);
+    return fetching.catch((error: unknown) => {
+      throw withHint(error);
+    });
+  }
+
+  private async value(name: string, rest: Argument[]): Promise<string> {
+    return firstText(await this.once(this.call(name, rest)));
   }
 
   /** Builds a call whose first argument is the consumer. `list` is PostgreSQL's select list. */
@@ -274,27 +315,15 @@ export class Store<Tx> {
   }
 }
 
-function references(jobs: Job[]): string {
-  return jobs.map(({ reference }) => reference).join("");
+function references(jobs: Job[]): Argument {
+  return ["text", jobs.map(({ reference }) => reference).join("")];
 }
 
-/** Columns are read by position, because a library may rename them. */
-function columns(row: unknown): unknown[] {
-  if (row === undefined) throw new Error("the database library returned no row");
-  return Object.values(row as object);
+function claimed(jobs: Job[]): Argument[] {
+  return [references(jobs), ["integer", jobs[0]?.attempts ?? null]];
 }
 
 function errorText(error: string): string {
   const whole = storable(error);
   return whole.slice(0, new TextEncoder().encodeInto(whole, new Uint8Array(MAX_ERROR_BYTES)).read);
-}
-
-/** MySQL returns some text as bytes. */
-function text(value: unknown): string {
-  if (value instanceof Uint8Array) return Buffer.from(value).toString();
-  return (value as string | number | bigint | null)?.toString() ?? "";
-}
-
-export function firstText(rows: unknown[]): string {
-  return text(columns(rows[0])[0]);
 }

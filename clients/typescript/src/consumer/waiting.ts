@@ -42,16 +42,24 @@ export function within<T>(
 
 /** Lets a loop sleep until its next round or until it is needed. */
 export class Signal {
-  private current = new AbortController();
+  private isSet = false;
+  private wake: (() => void) | undefined;
+
+  /** Each of the `signals` sets it when it aborts. */
+  constructor(...signals: AbortSignal[]) {
+    for (const signal of signals) signal.addEventListener("abort", () => this.set());
+  }
 
   /** Ends the current wait, or else the next one. */
   set(): void {
-    this.current.abort();
+    this.isSet = true;
+    this.wake?.();
   }
 
-  async wait(ms: number, stopping: AbortSignal): Promise<void> {
-    await sleep(ms, stopping, this.current.signal);
-    if (this.current.signal.aborted) this.current = new AbortController();
+  async wait(ms: number): Promise<void> {
+    if (!this.isSet) await within(ms, new Promise<void>((resolve) => (this.wake = resolve)));
+    this.isSet = false;
+    this.wake = undefined;
   }
 }
 

@@ -1,45 +1,64 @@
 /** Takes jobs one step towards their outcome. */
-import { describe, SetupError } from "../errors";
-import { Attempt, type Result } from "./attempt";
+import { SetupError } from "../errors";
+import { attemptInTransaction, type Batch } from "./attempt";
+import type { Cancellation } from "./cancellation";
+import { deferAll, waitForDrainingKeys } from "./deferral";
+import { classify, type Fault } from "./failure";
 import { referenceOf } from "./identity";
-import type { Failure, Job } from "./job";
-import { forAttempt } from "./message";
-import type { DeadLetter, Settings } from "./options";
-import { type State, reason } from "./state";
+import { type Failure, finish, hasDeferral, isRevoked, type Job } from "./job";
+import type { State } from "./state";
 import { Verdict } from "./verdict";
-import { backoff, TIMED_OUT, within } from "./waiting";
+import { backoff } from "./waiting";
+import { attemptWithoutTransaction } from "./without-transaction";
 
 /** Returns false if the jobs that are still open must wait for a backoff. @internal */
-export async function advance<Tx>(state: State<Tx>, jobs: Job[]): Promise<boolean> {
+export async function advance<Tx>(
+  state: State<Tx>,
+  jobs: Job[],
+  cancellation: Cancellation,
+): Promise<boolean> {
+  const first = jobs[0] as Job;
+  if (isRevoked(first)) return true;
+  const recorded = first.alone || first.suspectLimit > 0 || state.status.careful;
+  const batch = { jobs, recorded, cancellation };
   try {
-    const first = jobs[0] as Job;
-    if (first.deferral === undefined && !(await attempt(state, jobs))) return false;
-    for (const job of jobs) {
-      if (job.deferral !== undefined && !(await defer(state, job))) return false;
-    }
-    return true;
+    const unchecked = jobs.filter(({ positionTime }) => positionTime !== undefined);
+    if (unchecked.length > 0) await state.connections.use(() => identify(state, unchecked));
+    if (!hasDeferral(first) && !(await attempt(state, batch))) return false;
+    return !jobs.some(hasDeferral) || (await deferAll(state, jobs.filter(hasDeferral)));
   } catch (error) {
     if (error instanceof SetupError) throw error;
-    if (await state.probe()) {
-      state.settings.logger.warn(
-        `cannot use the inbox: ${reason(error)}. No retry attempt is used`,
-      );
-    }
+    if (!cancellation.excusesFailure) await state.inboxFailed(error);
     return false;
   }
 }
 
-async function attempt<Tx>(state: State<Tx>, jobs: Job[]): Promise<boolean> {
-  const { settings, store } = state;
-  const unchecked = jobs.filter(({ positionTime }) => positionTime !== undefined);
-  if (unchecked.length > 0) await identify(state, unchecked);
-  const { alone } = jobs[0] as Job;
-  const started = alone || state.status.careful;
-  if (started) await store.start(jobs, alone);
-  const result = await new Attempt(settings, store, jobs, started).run();
-  if (result.failure) return await failed(state, jobs, result, result.failure);
-  committed(state, jobs, result.verdicts);
+async function attempt<Tx>(state: State<Tx>, batch: Batch): Promise<boolean> {
+  const { jobs } = batch;
+  if (batch.recorded && !(await record(state, jobs))) return true;
+  const run = state.settings.transactional ? attemptInTransaction : attemptWithoutTransaction;
+  const result = await run(state, batch);
+  if (result === undefined) return false;
+  const { verdicts, fault } = result;
+  if (fault) return await failed(state, batch, verdicts, fault);
+  committed(state, jobs, verdicts);
+  if (verdicts.includes(Verdict.Defer)) await waitForDrainingKeys(state, jobs);
   return true;
+}
+
+/** Returns false if the jobs must be scheduled again, because some are suspected of a crash. */
+async function record<Tx>(state: State<Tx>, jobs: Job[]): Promise<boolean> {
+  const { transactional, logger } = state.settings;
+  const limits = await (transactional ? state.store : state.completer).record(jobs);
+  limits.forEach((limit, n) => ((jobs[n] as Job).suspectLimit = limit));
+  for (const limit of new Set(limits.filter((limit) => limit > 0))) {
+    logger.warnThrottled(
+      `suspects ${limit}`,
+      "a process ended while its handlers ran. To find the cause, " +
+        `at most ${limit} of the suspected messages run at once`,
+    );
+  }
+  return limits.length === 0;
 }
 
 async function identify<Tx>({ settings, store }: State<Tx>, jobs: Job[]): Promise<void> {
@@ -90,15 +109,18 @@ function committed<Tx>(state: State<Tx>, jobs: Job[], verdicts: Verdict[]): void
 
 async function failed<Tx>(
   state: State<Tx>,
-  jobs: Job[],
-  { verdicts, ended }: Result,
-  failure: Failure,
+  { jobs, cancellation }: Batch,
+  verdicts: Verdict[],
+  fault: Fault,
 ): Promise<boolean> {
   const { logger } = state.settings;
+  const failure = classify(state.settings, fault, jobs);
+  const { ended } = failure;
   const handled = jobs.filter((_, n) => verdicts[n] === Verdict.Apply);
   if (failure.ticket !== null) for (const job of handled) job.suspectedCommit = failure;
   if (failure.postponement !== undefined) return postpone(state, handled, failure);
-  if (!ended && !(await state.probe())) {
+  if (cancellation.excusesFailure && !fault.ended) return false;
+  if (!ended && !(await state.databaseWorks())) {
     for (const { message } of handled) {
       logger.warn(`message ${message.id} used no attempt, because the database is unavailable`);
     }
@@ -107,16 +129,16 @@ async function failed<Tx>(
   if (ended || jobs.length === 1) {
     for (const job of handled) job.deferral = failure;
   } else {
-    logger.warn(`a batch of ${jobs.length} messages failed and will be split: ${failure.error}`);
-    for (const job of jobs) job.limit = Math.ceil(jobs.length / 2);
+    const line = `a batch of ${jobs.length} messages failed and will be split: ${failure.error}`;
+    if (!failure.unknownType) logger.warn(line);
+    for (const job of jobs) Object.assign(job, { limit: Math.ceil(jobs.length / 2), split: true });
   }
   return true;
 }
 
 /** Returns false if the jobs must wait in memory, because the schema cannot postpone them. */
 function postpone<Tx>(state: State<Tx>, jobs: Job[], failure: Failure): boolean {
-  const { postponement, error } = failure;
-  if (postponement === "outage") state.logUnavailable(error);
+  const { postponement } = failure;
   if (state.store.hasQueue) {
     for (const job of jobs) job.deferral = failure;
     return true;
@@ -126,61 +148,4 @@ function postpone<Tx>(state: State<Tx>, jobs: Job[], failure: Failure): boolean 
     job.pauseMs = postponement === "outage" ? backoff(++job.pauses, 1000, 30_000) : postponement;
   }
   return false;
-}
-
-/** Returns null if no attempt follows, or if the database chooses the delay. */
-function retryDelay<Tx>({ settings, store }: State<Tx>, job: Job, failure: Failure): number | null {
-  const { permanent, postponement } = failure;
-  if (permanent) return null;
-  if (postponement !== undefined && store.hasQueue) {
-    return postponement === "outage" ? null : postponement;
-  }
-  const { initialBackoffMs, maxBackoffMs } = settings;
-  return Math.ceil(backoff((job.attempts ?? 0) + 1, initialBackoffMs, maxBackoffMs));
-}
-
-async function defer<Tx>(state: State<Tx>, job: Job): Promise<boolean> {
-  const { settings, metrics } = state;
-  const failure = typeof job.deferral === "object" ? job.deferral : undefined;
-  const retryMs = failure ? retryDelay(state, job, failure) : null;
-  const { outcome, attempts, error } = await state.store.requeue(job, failure, retryMs);
-  if (outcome === "full") return false;
-  finish(job, outcome !== "waiting");
-  const summary = `message ${job.message.id} failed on attempt ${attempts}`;
-  if (outcome === "dead") {
-    settings.logger.error(`${summary} and was dead-lettered: ${error}`);
-    metrics.count("dead");
-    await reportDeadLetter(settings, {
-      message: forAttempt(job.message, attempts),
-      attempts,
-      error,
-    });
-  } else if (outcome === "done") {
-    if (job.delivery) metrics.count("duplicates");
-  } else if (failure) {
-    const usedAttempt = failure.postponement === undefined;
-    if (usedAttempt) settings.logger.warn(`${summary} and will be retried: ${error}`);
-    metrics.count(usedAttempt ? "retries" : "postponed");
-    if (retryMs !== null) state.pollAfter(retryMs);
-  } else if (error !== "") {
-    settings.logger.warn(`message ${job.message.id} will run alone: ${error}`);
-  }
-  return true;
-}
-
-async function reportDeadLetter<Tx>(settings: Settings<Tx>, letter: DeadLetter): Promise<void> {
-  try {
-    const calling = Promise.resolve(settings.onDeadLetter?.(letter));
-    if ((await within(settings.handlerTimeoutMs, calling, false)) === TIMED_OUT)
-      throw new Error("it timed out");
-  } catch (error) {
-    settings.logger.error(
-      `onDeadLetter failed for message ${letter.message.id}: ${describe(error)}`,
-    );
-  }
-}
-
-function finish(job: Job, hasOutcome: boolean): void {
-  job.status = hasOutcome || job.delivery ? "finished" : "skipped";
-  job.delivery?.acknowledge();
 }

@@ -1,0 +1,61 @@
+/** The consumer's log output. */
+
+const REPEAT_AFTER_MS = 10_000;
+
+/** `console`, pino, winston and NestJS loggers all fit. */
+export interface Logger {
+  warn(message: string): void;
+  error(message: string): void;
+  /** Without it, and with `console`, such lines go to `warn`. */
+  info?(message: string): void;
+}
+
+/** Adds the consumer's name to each line. */
+export class Log implements Logger {
+  private readonly warnedAt = new Map<string, number>();
+
+  constructor(
+    private readonly consumer: string,
+    private readonly logger: Logger,
+  ) {}
+
+  info(message: string): void {
+    this.write("info", `: ${message}`);
+  }
+
+  warn(message: string): void {
+    this.write("warn", `: ${message}`);
+  }
+
+  error(message: string): void {
+    this.write("error", `: ${message}`);
+  }
+
+  /** Logs at most one warning about `subject` in 10 s. */
+  warnThrottled(subject: string, message: string): void {
+    const now = performance.now();
+    if (now - (this.warnedAt.get(subject) ?? -Infinity) < REPEAT_AFTER_MS) return;
+    this.warnedAt.set(subject, now);
+    this.warn(message);
+  }
+
+  stopped(level: "info" | "error", cause: string): void {
+    this.write(level, ` stopped: ${cause}`);
+  }
+
+  private write(level: keyof Logger, text: string): void {
+    const { logger } = this;
+    const line = oneLine(`consumer "${this.consumer}"${text}`);
+    if (level !== "info") logger[level](line);
+    // `console.info` would write into the application's standard output.
+    else if (logger.info && logger !== console) logger.info(line);
+    else logger.warn(line);
+  }
+}
+
+/** An error can quote a payload, which must not forge a line of the log output. */
+function oneLine(text: string): string {
+  return text.replace(/[\p{Cc}\u2028\u2029]/gu, (found) =>
+    found === "\n" ? "\\n" : `\\u${found.charCodeAt(0).toString(16).padStart(4, "0")}`,
+  );
+}
