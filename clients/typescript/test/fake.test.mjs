@@ -103,3 +103,8 @@ it("runHandler sends the payload through JSON, and rethrows the handler's error"
   assert.deepEqual(calls, [{ at: "1970-01-01T00:00:00.000Z" }, "tx", id, "7", 3]);
   await assert.rejects(runHandler(table, null, "t", 1), PermanentError);
 });
+
+it("runHandler passes its tx to a closing transaction, and reports a swallowed failure", async () => {
+  const handler = (_, delivery) => delivery.transaction(assert.fail).catch(() => {});
+  await assert.rejects(runHandler(handler, "my tx", "t", 1, { transactional: false }), /my tx/);
+});

@@ -84,6 +84,20 @@ export function testInProcess({ enqueue, enqueueOnce, setTimer, cancelTimer }, w
     assert.deepEqual(await payloads(outbox), [0, 2]);
   });
 
+  test("repeats a handler without a transaction, but not its closing one", async (t) => {
+    let calls = 0;
+    const table = handlers().on("orders", async (_, delivery) => {
+      await delivery.transaction((tx) => enqueue(tx, "done", ++calls));
+      throw new Error("after the commit");
+    });
+    t.outbox.subscribe(table, { transactional: false }, "orders");
+    t.outbox.subscribeBatch(() => calls++, { transactional: false }, "done");
+    await enqueue(t.tx, "orders", 0);
+    await assert.rejects(t.outbox.drain({ twice: true }), /after the commit/);
+    assert.equal(await t.outbox.drain({ twice: true }), 1);
+    assert.deepEqual([await payloads(t.outbox), calls], [[0, 2], 4]);
+  });
+
   test("advances delays, expiry and dedup windows", async ({ outbox, tx, drained }) => {
     const once = (n) => enqueueOnce(tx, "seen", n, { dedupKey: NAME, dedupWindowMs: 2 * HOUR });
     await enqueue(tx, "seen", 1, { delayMs: 2 * HOUR });

@@ -1,5 +1,7 @@
 /** Builds a message as the relay and the consumer would. */
-import { checkFunction, checkInteger } from "../checks";
+import { checkChoice, checkFunction, checkInteger } from "../checks";
+import { Cancellation } from "../consumer/cancellation";
+import { type Delivery, OpenDelivery } from "../consumer/delivery";
 import { fromBase64, open } from "../consumer/envelope";
 import type { Handler } from "../consumer/handlers";
 import { forAttempt, type TypedMessage } from "../consumer/message";
@@ -17,19 +19,42 @@ export interface RunOptions extends MessageOptions {
   attempt?: number | undefined;
 }
 
+/** Calls a handler without a transaction once. Its closing transaction receives `tx`. */
+export function runHandler<Tx>(
+  handler: Handler<Delivery<Tx>>,
+  tx: Tx,
+  topic: string,
+  payload: unknown,
+  options: RunOptions & { transactional: false },
+): Promise<void>;
 /** Calls a handler once with the message that `enqueue` would send. It uses no inbox. */
-export async function runHandler<Tx>(
+export function runHandler<Tx>(
   handler: Handler<Tx>,
   tx: Tx,
   topic: string,
   payload: unknown,
-  { attempt = 1, ...options }: RunOptions = {},
+  options?: RunOptions,
+): Promise<void>;
+export async function runHandler(
+  handler: Handler<never>,
+  tx: unknown,
+  topic: string,
+  payload: unknown,
+  { attempt = 1, transactional = true, ...options }: RunOptions & { transactional?: boolean } = {},
 ): Promise<void> {
+  checkChoice("transactional", transactional, true, false);
   checkFunction("handler", handler);
   checkInteger("attempt", attempt, 1, 2 ** 31 - 1);
   const now = Date.now();
   const message = received(enqueued(encode({ ...options, topic, payload }), now), now, attempt);
-  await inTraceContext(message.headers, () => handler(message, tx));
+  const call = (given: unknown): unknown =>
+    inTraceContext(message.headers, () => handler(message, given as never));
+  if (transactional) {
+    await call(tx);
+  } else {
+    const { thrown } = await new OpenDelivery(new Cancellation(), (work) => work(tx)).passTo(call);
+    if (thrown) throw thrown.error;
+  }
 }
 
 /** Returns the message that a store would hold after an enqueue at the time `now`. */

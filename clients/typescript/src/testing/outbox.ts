@@ -1,8 +1,9 @@
 /** Delivers a store's messages to handlers, against a virtual clock. */
-import { checkFunction, checkInteger, checkText, rejectUnknown } from "../checks";
+import { checkChoice, checkFunction, checkInteger, checkText, rejectUnknown } from "../checks";
+import { Cancellation } from "../consumer/cancellation";
+import { type Delivery, type Ending, OpenDelivery } from "../consumer/delivery";
 import type { Handler } from "../consumer/handlers";
-import type { TypedMessage } from "../consumer/message";
-import { forOne } from "../consumer/options";
+import { type BatchHandler, forOne } from "../consumer/options";
 import { postpones } from "../errors";
 import type { EnqueuedMessage, StoredMessage } from "../recorder";
 import { received } from "./message";
@@ -17,8 +18,13 @@ export interface DrainOptions {
   twice?: boolean | undefined;
 }
 
+interface NonTransactional {
+  transactional: false;
+}
+
 interface Subscriber<Tx> {
-  readonly handler: (messages: TypedMessage[], tx: Tx) => unknown;
+  readonly handler: BatchHandler<Tx | Delivery<Tx>>;
+  readonly transactional: boolean;
   readonly batchSize: number;
   readonly topics: readonly string[];
   /** Message IDs. */
@@ -44,17 +50,24 @@ export class InProcessOutbox<Tx> {
     this.#firstSeq = afterSeq;
   }
 
+  /** Makes `drain` deliver each message of these topics to a handler without a transaction. */
+  subscribe(handler: Handler<Delivery<Tx>>, options: NonTransactional, ...topics: string[]): this;
   /** Makes `drain` deliver each message of these topics to `handler`. */
-  subscribe(handler: Handler<Tx>, ...topics: string[]): this {
-    return this.#add(forOne(checkFunction("handler", handler)), 1, topics);
+  subscribe(handler: Handler<Tx>, ...topics: string[]): this;
+  subscribe(handler: Handler<never>, ...rest: unknown[]): this {
+    return this.#add(forOne(checkFunction("handler", handler)), 1, rest);
   }
 
-  /** Like `subscribe`, for a batch handler. It receives up to 256 messages that are due. */
+  /** Like `subscribe`, for a batch handler without a transaction. */
   subscribeBatch(
-    handler: (messages: TypedMessage[], tx: Tx) => unknown,
+    handler: BatchHandler<Delivery<Tx>>,
+    options: NonTransactional,
     ...topics: string[]
-  ): this {
-    return this.#add(checkFunction("handler", handler), BATCH_SIZE, topics);
+  ): this;
+  /** Like `subscribe`, for a batch handler. It receives up to 256 messages that are due. */
+  subscribeBatch(handler: BatchHandler<Tx>, ...topics: string[]): this;
+  subscribeBatch(handler: BatchHandler<never>, ...rest: unknown[]): this {
+    return this.#add(checkFunction("handler", handler), BATCH_SIZE, rest);
   }
 
   /** Returns the messages so far, oldest first, including those that were delivered. */
@@ -120,13 +133,18 @@ export class InProcessOutbox<Tx> {
     }
   }
 
-  #add(handler: Subscriber<Tx>["handler"], batchSize: number, topics: string[]): this {
+  #add(given: BatchHandler<never>, batchSize: number, rest: unknown[]): this {
+    const options = "transactional" in Object(rest[0]) ? rest.shift() : {};
+    const { transactional = true, ...unknown } = options as { transactional?: boolean };
+    rejectUnknown(unknown);
+    checkChoice("transactional", transactional, true, false);
+    const topics = rest.map((topic) => checkText("topic", topic));
     if (topics.length === 0) {
       throw new TypeError('subscribe needs a topic. Hint: call subscribe(handler, "orders")');
     }
-    for (const topic of topics) checkText("topic", topic);
+    const handler = given as Subscriber<Tx>["handler"];
     const memory = { delivered: new Set<string>(), failures: new Map<string, number>() };
-    this.#subscribers.push({ handler, batchSize, topics, ...memory });
+    this.#subscribers.push({ handler, transactional, batchSize, topics, ...memory });
     return this;
   }
 
@@ -169,32 +187,39 @@ export class InProcessOutbox<Tx> {
   async #deliver(subscriber: Subscriber<Tx>, batch: Entry[], twice: boolean): Promise<void> {
     const { handler, delivered, failures } = subscriber;
     const attemptOf = (id: string): number => (failures.get(id) ?? 0) + 1;
-    const run = async (tx: Tx): Promise<void> => {
+    const run = async (tx: Tx | Delivery<Tx>): Promise<void> => {
       const messages = batch.map(({ message, createdAt, advancedMs }) =>
         received(message, createdAt + advancedMs, attemptOf(message.id)),
       );
       await handler(messages, tx);
     };
-    try {
-      if (twice) await this.#rolledBack(run);
-      await this.#store.isolated(run);
-    } catch (error) {
-      if (postpones(error)) throw error;
-      for (const { message } of batch) failures.set(message.id, attemptOf(message.id));
-      throw error;
+    const rehearsal = twice ? await this.#attempt(subscriber, run, true) : undefined;
+    const { committed, thrown } = rehearsal?.thrown
+      ? rehearsal
+      : await this.#attempt(subscriber, run, false);
+    for (const { message } of batch) {
+      if (committed || !thrown) delivered.add(message.id);
+      else if (!postpones(thrown.error)) failures.set(message.id, attemptOf(message.id));
     }
-    for (const { message } of batch) delivered.add(message.id);
+    if (thrown) throw thrown.error;
   }
 
-  async #rolledBack(work: (tx: Tx) => Promise<void>): Promise<void> {
-    try {
-      await this.#store.isolated(async (tx) => {
+  /** With `crash`, the transaction rolls back instead of committing, which is no error. */
+  async #attempt(
+    { transactional }: Subscriber<Tx>,
+    run: (tx: Tx | Delivery<Tx>) => Promise<void>,
+    crash: boolean,
+  ): Promise<Ending> {
+    let crashed = false as boolean;
+    const delivery = new OpenDelivery<Tx>(new Cancellation(), (work) =>
+      this.#store.isolated(async (tx) => {
         await work(tx);
-        throw CRASH;
-      });
-    } catch (error) {
-      if (error !== CRASH) throw error;
-    }
+        crashed = crash;
+        if (crash) throw CRASH;
+      }),
+    );
+    const ending = await delivery.passTo(transactional ? () => delivery.transaction(run) : run);
+    return crashed ? { committed: false } : ending;
   }
 }
 
