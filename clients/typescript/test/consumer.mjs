@@ -235,6 +235,8 @@ describe("consumer", { timeout }, () => {
       [{ name: "a", source: kafka("inbox:b", {}) }, /use the URL inbox: or inbox:a/],
       [{ retries: 3 }, /unknown option "retries"/],
       [{ onDead: "block" }, /"skip" or "block_key"/],
+      [{ onUnknownType: "skip" }, /"retry" or "dead_letter"/],
+      [{ transactional: "false" }, /true or false/],
       [{ batchSize: 2 }, /either handler, or batchHandler/],
       [{ progressIntervalMs: 0 }, /IntervalMs must be an integer/],
     ]) {

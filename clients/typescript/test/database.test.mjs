@@ -6,11 +6,18 @@ import "./consumer.mjs";
 import pg from "pg";
 import { testCalls } from "./calls.mjs";
 import { testQueue } from "./queue.mjs";
-import { libraries, pool } from "./support.mjs";
+import { testSlowHandlers } from "./slow-handlers.mjs";
+import { hasEffect, libraries, pool, sessionsRunning } from "./support.mjs";
 import { testTestOutbox } from "./test-outbox.mjs";
 
 testCalls("PostgreSQL", libraries, "do $$ begin perform outbox.set_payload_limit(2097152); end $$");
 testQueue("PostgreSQL", libraries);
+const sleep = "select pg_sleep(3601)";
+testSlowHandlers("PostgreSQL", libraries, {
+  sleep,
+  sleepers: () => sessionsRunning(sleep),
+  effects: async (id) => Number(await hasEffect(id)),
+});
 
 const second = { secs: 1, nanos: 0 };
 const destination = {

@@ -17,6 +17,7 @@ import mysql from "mysql2/promise";
 import { PrismaClient } from "../build/prisma-mysql/index.js";
 import { testCalls } from "./calls.mjs";
 import { testQueue } from "./queue.mjs";
+import { testSlowHandlers } from "./slow-handlers.mjs";
 import { consumeFromMemory, message } from "./source.mjs";
 import { testTestOutbox } from "./test-outbox.mjs";
 
@@ -326,4 +327,12 @@ it("Prisma's plain adapter is rejected with a hint", async () => {
   } finally {
     await plain.$disconnect();
   }
+});
+
+const sleep = "do sleep(3601)";
+const running = "select 1 from information_schema.processlist where db = ? and info = ?";
+testSlowHandlers("MySQL", libraries, {
+  sleep,
+  sleepers: async () => (await admin.query(running, [own, sleep]))[0].length,
+  effects,
 });

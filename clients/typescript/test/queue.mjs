@@ -10,7 +10,7 @@ import { Store } from "../dist/consumer/store.js";
 import { message } from "./source.mjs";
 
 /** Appends one message for each key. Its payload is its index. */
-async function append(database, name, keys) {
+export async function append(database, name, keys) {
   const store = new Store(settingsOf({ name, database, handler() {} }));
   for (const [n, key] of keys.entries()) {
     const each = message({ key: Buffer.from(key), payload: Buffer.from(`${n}`) });
@@ -20,7 +20,7 @@ async function append(database, name, keys) {
 }
 
 /** Starts a consumer whose queue has a message for each key. */
-async function start(database, keys, options) {
+export async function start(database, keys, options) {
   const [name, stop, log] = [randomUUID(), new AbortController(), []];
   await append(database, name, keys);
   const logger = { info() {}, warn: (line) => log.push(line), error: (line) => log.push(line) };

@@ -75,6 +75,11 @@ export async function hasEffect(effect) {
   return (await rows("select from effect where name = $1", effect)).length === 1;
 }
 
+export async function sessionsRunning(statement) {
+  const active = "select from pg_stat_activity where (datname, query, state) = ($1, $2, 'active')";
+  return (await server.query(active, [name, statement])).rowCount;
+}
+
 /** A statement that fails with the given SQLSTATE. */
 export function raise(state) {
   return `do $$ begin raise 'raised by the test' using errcode = '${state}'; end $$`;

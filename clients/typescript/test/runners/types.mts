@@ -2,6 +2,7 @@
 import {
   consume,
   type ConsumerOptions,
+  type Delivery,
   handlers,
   type Message,
   type Source,
@@ -46,3 +47,23 @@ const table = handlers<TransactionOf<typeof db>>()
   // @ts-expect-error -- the schema has no such field
   .on("e", z.object({ n: z.number() }), ({ m }) => m);
 await consume({ name: "a", database: db, source, handler: table });
+
+const common = { name: "a", database: database(pool) };
+const charging = handlers<Delivery<PoolClient>>().on("a", (_, { signal }) => signal.aborted);
+await consume({ ...common, handler: (_, tx) => tx.query("") });
+await consume({ ...common, transactional: false, handler: charging, connections: 2 });
+await consume({
+  ...common,
+  transactional: false,
+  handler: (m, d) => d.transaction((tx) => tx.query(m.type)),
+});
+await consume({ ...common, transactional: false, batchHandler: (all, d) => d.signal && all[0] });
+await runHandler(charging, client, "orders", {}, { transactional: false });
+await runHandler((_, tx) => tx.query(""), client, "orders", {}, { attempt: 2 });
+FakeOutbox.current<PoolClient>()
+  .subscribe(charging, { transactional: false }, "orders")
+  .subscribe((_, tx) => tx.query(""), "orders");
+// @ts-expect-error -- the handler needs a transaction
+await consume({ ...common, transactional: false, handler: billing });
+// @ts-expect-error -- the handler needs a delivery
+await consume({ ...common, handler: charging });
