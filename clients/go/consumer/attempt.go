@@ -2,9 +2,7 @@ package consumer
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"runtime/debug"
 	"time"
 
 	"commitsend/internal/store"
@@ -14,123 +12,76 @@ import (
 // handler. It always gets this long.
 const minStatementTimeout = time.Minute
 
-// attempt runs one transaction for jobs. Afterwards each is finished, has a deferral, or stays in
-// its lane to be tried again.
-func (s *state) attempt(jobs []*job) {
-	if jobs[0].Alone {
-		s.attempts.Lock()
-		defer s.attempts.Unlock()
-	} else {
-		s.attempts.RLock()
-		defer s.attempts.RUnlock()
+// The search for a message that kills the process logs each suspect limit once in this time.
+const searchLogInterval = 15 * time.Minute
+
+// attempt runs the handler once for jobs. Afterwards each is finished, has a deferral, or stays in
+// its lane to be tried again. It returns whether the handler ran.
+func (s *state) attempt(jobs []*job, c class) bool {
+	recorded := c.alone || c.suspectLimit > 0 || s.careful.Load()
+	switch {
+	case s.running.Err() != nil || recorded && !s.record(jobs, c):
+		return false
+	case s.withoutTransaction:
+		return s.attemptWithoutTransaction(jobs, recorded)
 	}
-	if s.running.Err() != nil {
-		return
-	}
-	claim, err := s.claim(jobs)
+	return s.attemptInTransaction(jobs, recorded)
+}
+
+// record notes the attempt, and returns whether it may begin.
+func (s *state) record(jobs []*job, c class) bool {
+	limits, err := s.records.call(s.transactions, s.connections, c, recordsOf(jobs),
+		func(records []*store.Record) ([]int, error) {
+			return s.store.Record(s.transactions, records, c.suspectLimit, c.alone)
+		})
 	if err != nil {
 		s.stall(jobs, err)
-		s.probe(s.running)
-		return
+		return false
 	}
-	var claimed []*job
-	for i, j := range jobs {
-		if claim.Verdicts[i] == store.Apply {
-			claimed = append(claimed, j)
+	for i, limit := range limits {
+		if jobs[i].suspectLimit = limit; limit > 0 && s.mayLog(limit, searchLogInterval) {
+			s.Logger.Warn(fmt.Sprintf("a process crashed while it ran messages; to find the cause, "+
+				"at most %d of these suspects run at a time", limit))
 		}
 	}
-	if failure := s.apply(claim, claimed); failure == nil {
+	return limits == nil
+}
+
+func (s *state) attemptInTransaction(jobs []*job, recorded bool) bool {
+	ctx, cancel := s.statementContext()
+	claim, err := s.store.Claim(ctx, recordsOf(jobs), recorded, s.HandlerTimeout)
+	cancel()
+	if err != nil {
+		s.stall(jobs, err)
+		return false
+	}
+	claimed := toApply(jobs, claim.Verdicts)
+	if len(claimed) > 0 {
+		messages := messagesOf(claimed)
+		err = s.call("handler", func(ctx context.Context) error {
+			return s.handler(ctx, s.handlerTx(ctx, claim.Native()), messages)
+		})
+	}
+	if failure := s.finish(claim, err); failure == nil {
 		s.committed(jobs, claim.Verdicts)
 	} else if len(claimed) == 0 {
 		s.stall(jobs, failure.Err)
 	} else {
 		s.failed(claimed, failure)
 	}
+	return len(claimed) > 0
 }
 
-func (s *state) claim(jobs []*job) (*store.Attempt, error) {
+// finish ends a transaction according to the result of the user's code.
+func (s *state) finish(claim *store.Attempt, result error) *store.Failure {
+	if cut, ok := result.(interruption); ok {
+		return claim.Abandon(result, cut.returned)
+	}
 	ctx, cancel := s.statementContext()
 	defer cancel()
-	records := make([]*store.Record, len(jobs))
-	var positional []*store.Record
-	for i, j := range jobs {
-		if records[i] = &j.Record; j.positional {
-			positional = append(positional, &j.Record)
-		}
-	}
-	if len(positional) > 0 {
-		if err := s.store.Identify(ctx, positional); err != nil {
-			return nil, err
-		}
-		for _, j := range jobs {
-			if j.positional {
-				j.positional, j.Reference = false, store.Reference(s.Name, j.Message)
-			}
-		}
-	}
-	alone := jobs[0].Alone
-	started := alone || s.careful.Load()
-	if started {
-		if err := s.store.Start(ctx, records, alone); err != nil {
-			return nil, err
-		}
-	}
-	return s.store.Claim(ctx, records, started, s.HandlerTimeout)
+	return claim.Finish(ctx, result)
 }
 
 func (s *state) statementContext() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(s.transactions, max(s.HandlerTimeout, minStatementTimeout))
-}
-
-// apply runs the handler, if it has any message, and ends the transaction.
-func (s *state) apply(claim *store.Attempt, claimed []*job) *store.Failure {
-	var err error
-	if len(claimed) > 0 {
-		messages := make([]Message, len(claimed))
-		for i, j := range claimed {
-			messages[i] = Message(j.Message)
-			messages[i].Attempt = j.Attempts + 1
-		}
-		err = s.call("handler", func(ctx context.Context) error {
-			return s.handler(ctx, claim.Native(), messages)
-		})
-		if _, ok := err.(interruption); ok {
-			return claim.Abandon(err)
-		}
-	}
-	ctx, cancel := s.statementContext()
-	defer cancel()
-	return claim.Finish(ctx, err)
-}
-
-// interruption is the error of a function whose time has run out. It may still be running.
-type interruption struct{ error }
-
-// call runs the user's code within the handler's timeout, and converts a panic to an error.
-func (s *state) call(name string, function func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(s.transactions, s.HandlerTimeout)
-	defer cancel()
-	result := make(chan error, 1)
-	go func() {
-		err := errors.New("its goroutine exited")
-		defer func() {
-			if value := recover(); value != nil {
-				s.Logger.Error(name+" panicked", "stack", string(debug.Stack()))
-				err = fmt.Errorf("%s panicked: %v", name, value)
-			}
-			result <- err
-		}()
-		err = function(ctx)
-	}()
-	select {
-	case err := <-result:
-		if err == nil || ctx.Err() == nil {
-			return err
-		}
-	case <-ctx.Done():
-	}
-	if s.transactions.Err() != nil {
-		return interruption{fmt.Errorf("shutdown cancelled the %s", name)}
-	}
-	return interruption{fmt.Errorf("the %s exceeded its timeout of %v", name, s.HandlerTimeout)}
 }

@@ -24,11 +24,22 @@ const (
 	BlockKey OnDead = "block_key"
 )
 
-// Config configures [Run] and [RunBatch]. Only Name is required. A zero field selects its default.
+// OnUnknownType selects what happens to a message after an [UnknownTypeError].
+type OnUnknownType string
+
+const (
+	// RetryUnknown leaves the message to a newer process, and its key waits. It uses no attempt
+	// until it is 15 minutes old, and then fails like any other message.
+	RetryUnknown OnUnknownType = "retry"
+	// DeadLetterUnknown dead-letters the message at once.
+	DeadLetterUnknown OnUnknownType = "dead_letter"
+)
+
+// Config configures a consumer. Only Name is required. A zero field selects its default.
 type Config struct {
 	// Name identifies the consumer in the inbox, and is its Kafka group. It has 1 to 63 bytes.
 	Name string
-	// Workers is the number of concurrent transactions. The default is 4.
+	// Workers is the number of handlers that run at a time. The default is 4.
 	Workers int
 	// MaxAttempts is the number of failed attempts that dead-letters a message. The default is 12.
 	MaxAttempts int
@@ -66,9 +77,15 @@ type Config struct {
 	OnDeadLetter DeadLetterHandler
 	// Health, if set, follows the consumer's state.
 	Health *Health
+	// Connections is the most connections that handlers without a transaction share. The consumer
+	// needs one more. The default is 8, or less if Workers or the pool's size is small. [Run] and
+	// [RunBatch] ignore it.
+	Connections int
+	// OnUnknownType is [RetryUnknown], the default, or [DeadLetterUnknown].
+	OnUnknownType OnUnknownType
 }
 
-func (c Config) withDefaults() (Config, error) {
+func (c Config) withDefaults(pool *store.Pool) (Config, error) {
 	if c.Name == "" || store.Truncate(c.Name, maxNameBytes) != c.Name {
 		return c, fmt.Errorf("commitsend: Config.Name is %q, but must be 1 to 63 bytes of text", c.Name)
 	}
@@ -80,10 +97,16 @@ func (c Config) withDefaults() (Config, error) {
 		return c, fmt.Errorf(
 			"commitsend: Config.OnDead is %q, but must be %q or %q", c.OnDead, Skip, BlockKey)
 	}
+	c.OnUnknownType = cmp.Or(c.OnUnknownType, RetryUnknown)
+	if c.OnUnknownType != RetryUnknown && c.OnUnknownType != DeadLetterUnknown {
+		return c, fmt.Errorf("commitsend: Config.OnUnknownType is %q, but must be %q or %q",
+			c.OnUnknownType, RetryUnknown, DeadLetterUnknown)
+	}
 	err := errors.Join(
 		setAlias("InitialBackoff", &c.InitialBackoff, "MinBackoff", c.MinBackoff),
 		setAlias("ReportInterval", &c.ReportInterval, "ProgressInterval", c.ProgressInterval),
 		setDefault("Workers", &c.Workers, 4),
+		setDefault("Connections", &c.Connections, defaultConnections(pool)),
 		setDefault("BatchSize", &c.BatchSize, 256),
 		setDefault("MaxAttempts", &c.MaxAttempts, 12),
 		setDefault("MaxPending", &c.MaxPending, 1000),
@@ -101,6 +124,7 @@ func (c Config) withDefaults() (Config, error) {
 	}
 	// The database takes both as 32-bit integers.
 	c.MaxAttempts, c.MaxPending = min(c.MaxAttempts, math.MaxInt32), min(c.MaxPending, math.MaxInt32)
+	c.Connections = min(c.Connections, c.Workers)
 	c.Health = cmp.Or(c.Health, new(Health))
 	c.Logger = cmp.Or(c.Logger, slog.Default()).With("consumer", c.Name)
 	return c, err

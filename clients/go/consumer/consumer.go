@@ -1,22 +1,15 @@
 // Package consumer applies each message from a broker, or from a queue in the database, once. The
 // handler's writes and the message's inbox row commit in one transaction, and the message is
-// acknowledged afterwards.
+// acknowledged afterwards. A handler that waits for other services can run without a transaction.
 package consumer
 
 import (
 	"context"
-	"errors"
-	"sync"
-	"time"
 
-	"commitsend/internal/compat"
-	"commitsend/internal/metrichook"
 	"commitsend/internal/source"
 	"commitsend/internal/store"
 	"commitsend/internal/tracehook"
 )
-
-const closeTimeout = 5 * time.Second
 
 // Inbox is the database in which a consumer applies messages. Tx is the driver's transaction type.
 // The NewInbox functions of pgxoutbox, sqloutbox, mysqloutbox and gormoutbox return one.
@@ -41,157 +34,81 @@ type BatchHandler[Tx any] func(ctx context.Context, tx Tx, messages []Message) e
 // a missing privilege.
 //
 // The handler's context has the values of ctx. It ends after Config.HandlerTimeout, or
-// Config.ShutdownTimeout after ctx.
+// Config.ShutdownTimeout after ctx, and context.Cause says which.
 func Run[Tx any](
 	ctx context.Context, inbox *Inbox[Tx], from *Source, config Config, handler Handler[Tx],
 ) error {
-	var single BatchHandler[Tx]
-	if handler != nil {
-		single = func(ctx context.Context, tx Tx, messages []Message) error {
-			return handler(ctx, tx, messages[0])
-		}
-	}
-	return run(ctx, inbox, from, config, single, false)
+	return run(ctx, inbox, from, config, mode{}, untyped(asBatch(handler), asTx[Tx]))
 }
 
 // RunBatch is like [Run], but applies the messages that have already arrived together.
 func RunBatch[Tx any](
 	ctx context.Context, inbox *Inbox[Tx], from *Source, config Config, handler BatchHandler[Tx],
 ) error {
-	return run(ctx, inbox, from, config, handler, true)
+	return run(ctx, inbox, from, config, mode{batches: true}, untyped(handler, asTx[Tx]))
 }
 
-func run[Tx any](
-	ctx context.Context, inbox *Inbox[Tx], from *Source, config Config, handler BatchHandler[Tx],
-	batches bool,
+// RunWithoutTransaction is like [Run], but a running handler holds no connection, so Config.Workers
+// can be in the hundreds. The handler runs at least once for each message. Pass Message.ID to other
+// services as an idempotency key, and write to the database in [Delivery.Transaction].
+//
+// The handler's context also ends with the cause [ErrReassigned].
+func RunWithoutTransaction[Tx any](
+	ctx context.Context, inbox *Inbox[Tx], from *Source, config Config, handler Handler[*Delivery[Tx]],
 ) error {
-	if config.Health != nil {
-		config.Health.reset()
-		defer config.Health.stopped.Store(true)
-	}
-	if inbox == nil || handler == nil {
-		return errors.New("commitsend: a consumer requires an inbox and a handler")
-	}
-	config, err := config.withDefaults()
-	if err != nil {
-		return err
-	}
-	hasBroker, err := source.HasBroker(from, config.Name)
-	if err != nil {
-		return err
-	}
-	if !batches {
-		config.BatchSize = 1
-	}
-	running, stop := context.WithCancel(ctx)
-	defer stop()
-	transactions, abort := context.WithCancel(context.WithoutCancel(ctx))
-	defer abort()
-	failure := make(chan error, 1)
-	s := &state{
-		Config: config,
-		handler: func(ctx context.Context, nativeTx any, messages []Message) error {
-			if !batches {
-				ctx = tracehook.Extract(ctx, messages[0].Headers)
-			}
-			return handler(ctx, store.HandlerTx(ctx, inbox, nativeTx), messages)
-		},
-		scheduler:    newScheduler(running, config),
-		hasBroker:    hasBroker,
-		metrics:      metrichook.New(config.Name),
-		running:      running,
-		transactions: transactions,
-		fail: func(err error) {
-			select {
-			case failure <- err:
-			default:
-			}
-			stop()
-		},
-		reportNow: newSignal(),
-		pollNow:   newSignal(),
-	}
+	m := mode{withoutTransaction: true}
+	return run(ctx, inbox, from, config, m, untyped(asBatch(handler), asDelivery[Tx]))
+}
 
-	policy := store.Policy{
-		Name: s.Name, Instance: s.Instance, MaxAttempts: s.MaxAttempts, MaxPending: s.MaxPending,
-		BlockKey: s.OnDead == BlockKey,
-	}
-	open := func() (err error) {
-		s.store, err = store.Open(running, inbox, policy)
-		return err
-	}
-	if s.retryUntilDone(open) {
-		defer s.store.Close()
-		if s.check() && s.retryUntilDone(s.openQueue) && s.retryUntilDone(s.reportStart) {
-			s.consume(from, abort)
-		}
-	}
-	select {
-	case err := <-failure:
-		return err
-	default:
+// RunBatchWithoutTransaction is like [RunWithoutTransaction], but passes the messages that have
+// already arrived together.
+func RunBatchWithoutTransaction[Tx any](
+	ctx context.Context, inbox *Inbox[Tx], from *Source, config Config,
+	handler BatchHandler[*Delivery[Tx]],
+) error {
+	m := mode{batches: true, withoutTransaction: true}
+	return run(ctx, inbox, from, config, m, untyped(handler, asDelivery[Tx]))
+}
+
+// Delivery is what a handler without a transaction receives in place of one. In a test,
+// outboxtest.NewDelivery returns one.
+type Delivery[Tx any] store.Closing
+
+// Transaction runs write in the closing transaction, which also records the message in the inbox.
+// Its writes therefore happen exactly once. A handler may call it once, and should return its error.
+//
+// After the commit the message is done, and a later error of the handler is only logged. If write or
+// the commit fails, the attempt has failed whatever the handler returns. If another process has
+// taken the message, write does not run, and the error is [ErrReassigned]. A ctx that has ended with
+// that cause does not prevent the transaction, so that finished work is recorded if possible.
+func (d *Delivery[Tx]) Transaction(ctx context.Context, write func(ctx context.Context, tx Tx) error) error {
+	return (*store.Closing)(d).Transact(ctx, func(ctx context.Context, tx any) error {
+		return write(ctx, asTx[Tx](tx))
+	})
+}
+
+func asBatch[Tx any](handler Handler[Tx]) BatchHandler[Tx] {
+	if handler == nil {
 		return nil
 	}
-}
-
-// consume runs the session and the workers until shutdown is complete.
-func (s *state) consume(from *Source, abort context.CancelFunc) {
-	defer s.signOff()
-	session, err := source.Open(from, source.Settings{
-		Consumer: s.Name, IDHeader: s.IDHeader, Logger: s.Logger, MaxPending: s.MaxPending,
-		Submit: s.submit, Check: s.check, Connected: s.Health.setConnected, Lost: s.reportLoss,
-	})
-	if err != nil {
-		s.fail(err)
-		return
-	}
-	var tasks sync.WaitGroup
-	for range s.Workers {
-		compat.Go(&tasks, s.work)
-	}
-	compat.Go(&tasks, s.readQueue)
-	compat.Go(&tasks, func() { s.report(session) })
-	if s.InboxRetention > 0 {
-		compat.Go(&tasks, s.pruneInbox)
-	}
-	session.Fetch(s.running)
-
-	finished := make(chan struct{})
-	go func() {
-		tasks.Wait()
-		close(finished)
-	}()
-	select {
-	case <-finished:
-	case <-time.After(s.ShutdownTimeout):
-		s.Logger.Warn("shutdown timeout exceeded; cancelling the running handlers")
-		abort()
-	}
-	closing, cancel := context.WithTimeout(context.WithoutCancel(s.running), closeTimeout)
-	defer cancel()
-	session.Close(closing)
-	// Workers get the remaining time to close the connections of cancelled handlers.
-	select {
-	case <-finished:
-	case <-closing.Done():
+	return func(ctx context.Context, tx Tx, messages []Message) error {
+		return handler(tracehook.Extract(ctx, messages[0].Headers), tx, messages[0])
 	}
 }
 
-func (s *state) submit(deliveries ...source.Delivery) {
-	jobs := make([]*job, len(deliveries))
-	for i, d := range deliveries {
-		j := &job{owned: d.Owned, acknowledge: d.Done, positional: d.Positional, limit: s.BatchSize}
-		j.Message, j.Created = d.Message, d.Message.Time
-		if d.Positional {
-			// inbox_identify compares the record's own timestamp.
-			j.Created = d.Timestamp
-		} else {
-			j.Reference = store.Reference(s.Name, d.Message)
-		}
-		if d.NearLimit {
-			j.deferral = &store.Deferral{}
-		}
-		jobs[i] = j
+func untyped[Tx any](handler BatchHandler[Tx], convert func(any) Tx) BatchHandler[any] {
+	if handler == nil {
+		return nil
 	}
-	s.scheduler.submit(jobs)
+	return func(ctx context.Context, tx any, messages []Message) error {
+		return handler(ctx, convert(tx), messages)
+	}
 }
+
+// asTx also accepts the nil transaction of a test.
+func asTx[Tx any](tx any) Tx {
+	typed, _ := tx.(Tx)
+	return typed
+}
+
+func asDelivery[Tx any](closing any) *Delivery[Tx] { return (*Delivery[Tx])(closing.(*store.Closing)) }

@@ -1,67 +1,102 @@
 package consumer
 
 import (
+	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"commitsend/internal/metrichook"
-	"commitsend/internal/source"
 	"commitsend/internal/store"
 )
 
 const (
-	unavailableLogInterval = 10 * time.Second
-	// The backoff during a handler's outage, where the database cannot choose it.
-	minOutagePause = time.Second
-	maxOutagePause = 30 * time.Second
+	// A broker's job waits in memory for its key's queued messages, with pauses in this range.
+	minDrainPause = 10 * time.Millisecond
+	maxDrainPause = 500 * time.Millisecond
+	drainTimeout  = 5 * time.Second
+	// maxRequeued is the most jobs that move to the queue in one transaction.
+	maxRequeued = 64
 )
 
-// postpone makes jobs wait without using an attempt. On an older schema, they wait in memory.
-func (s *state) postpone(jobs []*job, failure *store.Failure, p *source.Postponement) {
-	if p.Outage {
-		s.logUnavailable(failure.Err)
-	}
-	if s.store.HasQueue {
-		for _, j := range jobs {
-			j.deferral = &store.Deferral{Err: failure.Err, Ticket: failure.Ticket, Postponement: p}
+// drainOrSpill decides about the broker's lanes whose key has queued messages. If those are about to
+// be applied, the lane waits for that. A busy key would otherwise never leave the queue.
+func (s *state) drainOrSpill(b *batch) {
+	var runs []*laneRun
+	var heads []*job
+	for i, run := range b.runs {
+		if at := slices.IndexFunc(run.jobs, func(j *job) bool { return j.behindQueue }); at >= 0 {
+			runs, heads = append(runs, &b.runs[i]), append(heads, run.jobs[at])
 		}
+	}
+	if len(runs) == 0 {
 		return
 	}
-	s.metrics.Count(metrichook.Postponed, int64(len(jobs)))
-	for _, j := range jobs {
-		if j.pause = p.Delay; p.Outage {
-			j.pauses++
-			j.pause = source.Backoff(j.pauses, minOutagePause, maxOutagePause)
+	var draining []bool
+	// After an error the jobs move to the queue, which is always correct, and reports an outage.
+	err := s.connections.with(s.transactions, func() (err error) {
+		draining, err = s.store.Draining(s.transactions, recordsOf(heads))
+		return err
+	})
+	for i, run := range runs {
+		head := heads[i]
+		head.drainingSince = cmp.Or(head.drainingSince, time.Now())
+		waited := time.Since(head.drainingSince)
+		if run.spills = err != nil || !draining[i] || waited >= drainTimeout; !run.spills {
+			head.pause = min(waited+minDrainPause, maxDrainPause)
+			s.pollNow()
 		}
-	}
-}
-
-func (s *state) logUnavailable(err error) {
-	now, last := time.Now(), s.unavailableLogged.Load()
-	if (last == nil || now.Sub(*last) >= unavailableLogInterval) && s.unavailableLogged.CompareAndSwap(last, &now) {
-		s.Logger.Warn("the handler reported that a service is unavailable; no attempt is used", "error", err)
+		for _, j := range run.jobs {
+			if j.behindQueue && !run.spills {
+				j.deferral = nil
+			}
+			j.behindQueue = false
+		}
 	}
 }
 
 // deferAll stores the deferrals of one lane's jobs. It stops at one that must be repeated.
 func (s *state) deferAll(jobs []*job) {
-	for _, j := range jobs {
-		if !j.finished && j.deferral != nil && !s.deferJob(j) {
-			j.wait()
+	for len(jobs) > 0 {
+		first, n := jobs[0], 1
+		// After an error, or where the queue can be full, each job needs its own outcome.
+		if first.onlyMoves() && first.pauses == 0 && s.store.HasQueue {
+			for n < min(len(jobs), maxRequeued) && jobs[n].onlyMoves() {
+				n++
+			}
+		}
+		if !first.finished && first.deferral != nil && !s.requeue(jobs[:n]) {
+			first.wait()
 			return
 		}
+		jobs = jobs[n:]
 	}
 }
 
-// deferJob returns whether the database has taken the job over.
-func (s *state) deferJob(j *job) bool {
-	result, err := s.store.Defer(s.transactions, &j.Record, *j.deferral)
-	log := s.Logger.With("id", j.Message.ID, "topic", j.Message.Topic)
+// requeue stores jobs that have the same deferral, and returns whether the database has taken them.
+func (s *state) requeue(jobs []*job) bool {
+	var results []store.Deferred
+	err := s.connections.with(s.transactions, func() (err error) {
+		results, err = s.store.DeferAll(s.transactions, recordsOf(jobs), *jobs[0].deferral)
+		return err
+	})
 	if err != nil {
-		log.Warn("cannot defer the message", "error", err)
-		s.probe(s.running)
+		s.Logger.Warn("cannot defer the message",
+			"id", jobs[0].Message.ID, "topic", jobs[0].Message.Topic, "error", err)
+		s.probeForWorker(s.running)
 		return false
 	}
+	for i, j := range jobs {
+		if !s.requeued(j, results[i]) {
+			return false
+		}
+	}
+	return true
+}
+
+// requeued acts on a deferral's outcome, and returns whether the job is finished.
+func (s *state) requeued(j *job, result store.Deferred) bool {
+	log := s.Logger.With("id", j.Message.ID, "topic", j.Message.Topic)
 	if result.Outcome == store.OutcomeFull {
 		if j.pauses == 0 {
 			log.Warn("handler failed while MaxPending messages are retrying; the message waits in memory",
@@ -70,12 +105,15 @@ func (s *state) deferJob(j *job) bool {
 		return false
 	}
 	j.finish()
+	// Without a transaction, no claim would stop the lane's next handler if the key is held up.
+	advanced := result.Outcome == store.OutcomeDead && s.OnDead == Skip
+	j.blocks = j.Deferred && s.withoutTransaction && !advanced
 	switch result.Outcome {
 	case store.OutcomeWaiting:
 		j.blocks = j.Deferred
 		if p := j.deferral.Postponement; p != nil {
 			s.metrics.Count(metrichook.Postponed, 1)
-			if !p.Outage {
+			if !p.Outage && !p.ForOthers {
 				s.pollAfter(p.Delay)
 			}
 		} else if j.deferral.Err != nil {

@@ -13,6 +13,7 @@ import (
 
 // Handlers is a table of handlers by event type. Fill it with [On], and then pass its method Handle
 // to [Run]. The zero value is an empty table. It must not change while a consumer uses it.
+// For [RunWithoutTransaction], Tx is a pointer to a [Delivery].
 //
 // A registration panics if its type is empty or already registered, or if its handler is nil.
 type Handlers[Tx any] struct {
@@ -51,7 +52,8 @@ func (h *Handlers[Tx]) Ignore(eventTypes ...string) {
 	}
 }
 
-// Otherwise registers the handler of all other types. Without one, they cause a [Permanent] error.
+// Otherwise registers the handler of all other types. Without one, they cause an
+// [UnknownTypeError].
 func (h *Handlers[Tx]) Otherwise(handler Handler[Tx]) {
 	if handler == nil || h.otherwise != nil {
 		panic("commitsend: Otherwise was called twice or with nil. Hint: pass it one handler")
@@ -67,8 +69,7 @@ func (h *Handlers[Tx]) Handle(ctx context.Context, tx Tx, message Message) error
 	if h.otherwise != nil {
 		return h.otherwise(ctx, tx, message)
 	}
-	return Permanent(fmt.Errorf(
-		"no handler for event type %q. Hint: add a handler, or ignore the type", message.Type()))
+	return &UnknownTypeError{message.Type()}
 }
 
 func (h *Handlers[Tx]) add(eventType string, handler Handler[Tx]) {

@@ -19,13 +19,13 @@ import (
 	"commitsend/internal/source"
 )
 
-type line struct {
+type item struct {
 	SKU string `json:"sku"`
 }
 
 type placed struct {
 	ID     int64           `json:"id"`
-	Lines  []line          `json:"lines"`
+	Lines  []item          `json:"lines"`
 	Total  decimal.Decimal `json:"total"`
 	Note   *string         `json:"note"`
 	Coupon string          `json:"coupon,omitempty"`
@@ -57,7 +57,7 @@ func expectPermanent(t *testing.T, err error, want string) {
 func TestTableSelectsTheHandlerByType(t *testing.T) {
 	var table Handlers[string]
 	failure := errors.New("failure")
-	On(&table, "order.placed", func(_ context.Context, tx string, event line, m Message) error {
+	On(&table, "order.placed", func(_ context.Context, tx string, event item, m Message) error {
 		return fmt.Errorf("%s %s %s: %w", tx, event.SKU, m.Topic, failure)
 	})
 	table.Ignore("order.viewed", "orders")
@@ -80,7 +80,7 @@ func TestTableSelectsTheHandlerByType(t *testing.T) {
 	for name, register := range map[string]func(){
 		"twice":           func() { table.Ignore("order.placed") },
 		"empty":           func() { table.Ignore("") },
-		"nil":             func() { On[string, line](&table, "new", nil) },
+		"nil":             func() { On[string, item](&table, "new", nil) },
 		"otherwise twice": func() { table.Otherwise(table.Handle) },
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -10,7 +10,8 @@ import (
 )
 
 const (
-	// The database takes a process for crashed after a minute without a heartbeat.
+	// The database takes a process for crashed after three intervals without a heartbeat, and an
+	// older schema after a minute.
 	maxHeartbeatInterval = 20 * time.Second
 	pruneInterval        = time.Hour
 )
@@ -21,7 +22,7 @@ func (s *state) reportStart() error {
 
 func (s *state) report(session source.Session) {
 	reported := time.Now()
-	for s.reportNow.wait(s.running, min(s.ReportInterval, maxHeartbeatInterval)) && s.awaitDatabase() {
+	for s.reportNow.wait(s.running, s.store.HeartbeatInterval) && s.awaitDatabase() {
 		event := "alive"
 		var backlog *store.Backlog
 		if s.Health.fetched.Load() {
@@ -41,16 +42,27 @@ func (s *state) report(session source.Session) {
 	}
 }
 
+// reportStopping announces a shutdown, so that a kill during it does not count as a crash. working
+// ends with the last worker, and signOff then logs an error that persists.
+func (s *state) reportStopping(working context.Context) {
+	<-s.running.Done()
+	for failures := 1; working.Err() == nil && s.heartbeat(s.transactions, "stopping", nil) != nil; failures++ {
+		source.Sleep(working, source.OutageBackoff(failures))
+	}
+}
+
 // signOff records the shutdown, so that the next start does not take it for a crash. It also
 // releases the lanes.
 func (s *state) signOff() {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(s.running), closeTimeout)
+	ctx, cancel := context.WithTimeout(s.connected, closeTimeout)
 	defer cancel()
 	if err := s.heartbeat(ctx, "stop", nil); err != nil {
 		s.Logger.Warn("cannot report the shutdown", "error", err)
 		return
 	}
-	s.releaseLanes(ctx)
+	if _, err := s.store.FetchLanes(ctx, "", 0, 1); err != nil {
+		s.Logger.Warn("cannot release the queue's keys", "error", err)
+	}
 }
 
 func (s *state) heartbeat(ctx context.Context, event string, backlog *store.Backlog) error {

@@ -2,6 +2,7 @@ package consumer
 
 import (
 	"context"
+	"errors"
 
 	"commitsend/internal/metrichook"
 	"commitsend/internal/source"
@@ -12,6 +13,17 @@ import (
 func (s *state) probe(ctx context.Context) bool {
 	_, err := s.store.Probe(ctx)
 	return ctx.Err() == nil && s.observe(err)
+}
+
+// probeForWorker is probe for workers, of which hundreds may fail at once.
+func (s *state) probeForWorker(ctx context.Context) bool {
+	_, err := s.probes.call(ctx, s.connections, ctx, nil, func([]*store.Record) ([]struct{}, error) {
+		if !s.probe(ctx) {
+			return nil, errors.New("the probe failed")
+		}
+		return nil, nil
+	})
+	return err == nil
 }
 
 // observe records the result of a step that fails only if the database is unavailable or is not
@@ -28,7 +40,9 @@ func (s *state) observe(err error) bool {
 		if !s.Health.databaseDown.Swap(true) {
 			s.metrics.Count(metrichook.InboxOutages, 1)
 		}
-		s.Logger.Warn("database unavailable", "error", err)
+		if !s.logExhaustion(err) {
+			s.Logger.Warn("database unavailable", "error", err)
+		}
 	}
 	return err == nil
 }

@@ -2,9 +2,11 @@ package consumer
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
+	"commitsend/internal/source"
 	"commitsend/internal/store"
 )
 
@@ -15,111 +17,145 @@ const (
 	minPause          = 10 * time.Millisecond
 	maxPause          = 200 * time.Millisecond
 	pausesPerIdleTime = 8
-	// The limits for the jobs from the queue in memory.
-	minCapacity      = 256
-	maxCapacity      = 4096
-	maxDeferredBytes = 64 << 20
+	// A fetch costs time for each held lane, so a few idle workers among many wait for it: for an
+	// eighth of the handler's duration, and at most this long.
+	gatherPause = 50 * time.Millisecond
+	// A job that has not started this long after its fetch is given back.
+	startTimeout = time.Second
+	// sweepInterval is how long such a job, or a finished lane, may stay leased.
+	sweepInterval = 200 * time.Millisecond
 	// The regular poll finds the retries that get no timer.
 	maxRetryTimers = 1000
 )
 
-// queueCapacity returns how many jobs from the queue keep the workers busy during a fetch.
-func (c Config) queueCapacity() int {
-	if c.BatchSize == 1 {
-		return minCapacity
-	}
-	twoRounds := 2 * min(c.Workers, maxCapacity) * min(c.BatchSize, maxCapacity)
-	return min(max(twoRounds, minCapacity), maxCapacity)
-}
-
-// openQueue finds out whether the schema has inbox_fetch. A consumer with a broker works without it.
+// openQueue finds out which functions the schema has, and fails if the consumer needs more.
 func (s *state) openQueue() error {
 	const hint = "Hint: run `outbox migrate`, and restart the consumer"
 	missing, err := s.store.OpenQueue(s.running)
 	switch {
 	case missing == nil:
 		return err
-	case !s.hasBroker:
-		return fmt.Errorf(
-			"commitsend: cannot call inbox_fetch: %w. A consumer without a broker needs it. %s", missing, hint)
+	case s.withoutTransaction:
+		return fmt.Errorf("commitsend: %w. A handler without a transaction needs it. %s", missing, hint)
+	case s.store.HasQueue:
+		s.Logger.Warn("cannot call inbox_fetch_lanes, so processes share work less evenly, and "+
+			"recover more slowly from a crash. "+hint, "error", errors.Unwrap(missing))
+	case s.hasBroker:
+		s.Logger.Warn("cannot call inbox_fetch, so failing messages can slow down the others. "+hint,
+			"error", errors.Unwrap(missing))
+	default:
+		return fmt.Errorf("commitsend: %w. A consumer without a broker needs it. %s", missing, hint)
 	}
-	s.Logger.Warn("cannot call inbox_fetch, so failing messages can slow down the others. "+hint,
-		"error", missing)
 	return nil
 }
 
-// readQueue submits the queue's messages whose turn has come.
-func (s *state) readQueue() {
-	read := (&queue{state: s, rowsAt: time.Now()}).fetch
-	if !s.store.HasQueue {
-		read = s.readDue
-	}
+// readQueue submits the queue's messages whose turn has come. working ends with the last worker.
+func (s *state) readQueue(working context.Context) {
+	q := &queue{state: s, activeAt: time.Now()}
 	for s.awaitDatabase() {
-		pause, err := read()
-		if err != nil {
+		if pause, err := q.step(time.Now()); err != nil {
 			s.maintenanceFailed("cannot read the queue", err)
-			pause = renewInterval
+			source.Sleep(s.running, renewInterval)
+		} else if pause > 0 {
+			s.scheduler.demanded.wait(s.running, pause)
 		}
-		if pause > 0 {
-			s.pollNow.wait(s.running, pause)
-		}
+	}
+	// A shutdown keeps only the lanes that still run. signOff logs an error that persists.
+	for working.Err() == nil {
+		_ = q.fetch(demand{laneRows: 1})
+		source.Sleep(working, sweepInterval)
 	}
 }
 
-// queue decides when to call inbox_fetch.
+// queue decides when to fetch.
 type queue struct {
 	*state
-	fetchedAt, rowsAt time.Time
-	// eager means that the last fetch returned so many rows that more probably wait.
+	// These are the times of the last fetch, of the last one that asked for rows, and of the last one
+	// that got rows or followed the end of a lane.
+	fetchedAt, askedAt, activeAt time.Time
+	sweptAt, gaveBackAt          time.Time
+	// eager means that rows probably wait.
 	eager bool
 }
 
-// fetch submits messages if there is room for them. It returns the time until its next call.
-func (q *queue) fetch() (time.Duration, error) {
-	if room := q.scheduler.queueRoom(); room > 0 || time.Since(q.fetchedAt) >= renewInterval {
-		// A fetch that shutdown cancelled could still lease lanes, after their release.
-		records, err := q.store.Fetch(q.transactions, q.scheduler.heldLanes(), room)
-		if err != nil {
-			return 0, err
-		}
-		q.submitDeferred(records, q.BatchSize)
-		if q.fetchedAt = time.Now(); len(records) > 0 {
-			q.rowsAt = q.fetchedAt
-		}
-		if room > 0 {
-			q.eager = 4*len(records) >= room
-		}
-		if !q.hasBroker {
-			q.Health.setConnected(true)
+// step fetches if that is due. Otherwise it returns the time until its next call.
+func (q *queue) step(now time.Time) (time.Duration, error) {
+	gaveBack := false
+	if now.Sub(q.sweptAt) >= sweepInterval {
+		q.sweptAt = now
+		if gaveBack = q.scheduler.giveBack(now); gaveBack {
+			q.gaveBackAt = now
 		}
 	}
-	// The workers end the pause when there is room again.
-	hasRoom := q.scheduler.queueRoom() > 0
+	d := q.scheduler.demand()
+	q.eager = q.queueHasWork.Swap(false) || q.eager || gaveBack || d.freed && q.hasBroker
+	if d.freed {
+		q.activeAt = now
+	}
+	if q.hasBroker && d.urgency == hasRoom && now.Sub(q.gaveBackAt) < renewInterval {
+		// The other processes poll once before this busy one takes the same lanes again.
+		d.rows = 0
+	}
+	if pause := q.pause(d, now); pause > 0 && !gaveBack {
+		return min(pause, sweepInterval), nil
+	}
+	return 0, q.fetch(d)
+}
+
+// pause returns the time until the next fetch, if the demand stays as it is.
+func (q *queue) pause(d demand, now time.Time) time.Duration {
+	renew, ask := renewInterval, renewInterval
+	if d.freed {
+		renew = sweepInterval
+	}
+	renew -= min(now.Sub(q.fetchedAt), renew)
 	switch {
-	case hasRoom && q.eager:
-		return 0, nil
-	case hasRoom && !q.hasBroker:
-		return min(max(time.Since(q.rowsAt)/pausesPerIdleTime, minPause), maxPause), nil
+	case d.rows == 0:
+		return renew
+	case q.eager:
+		ask = 0
+	case !q.hasBroker:
+		ask = min(max(q.askedAt.Sub(q.activeAt)/pausesPerIdleTime, minPause), maxPause)
 	}
-	return renewInterval - time.Since(q.fetchedAt), nil
+	if d.urgency == fewIdle {
+		ask = max(ask, min(d.duration/8, gatherPause))
+	}
+	return min(renew, ask-now.Sub(q.askedAt))
 }
 
-// readDue replaces fetch on a schema without inbox_fetch.
-func (s *state) readDue() (time.Duration, error) {
-	if s.scheduler.deferredJobs() >= minCapacity {
-		return renewInterval, nil
+func (q *queue) fetch(d demand) error {
+	began := time.Now()
+	// A fetch that shutdown cancelled could still lease lanes, after their release.
+	records, err := q.store.FetchLanes(q.transactions, q.scheduler.heldLanes(), d.rows, d.laneRows)
+	if err != nil {
+		return err
 	}
-	records, err := s.store.Due(s.running)
-	if err == nil {
-		s.submitDeferred(records, 1)
+	if !q.hasBroker {
+		q.Health.setConnected(true)
 	}
-	return renewInterval, err
+	owned := context.Background()
+	if q.withoutTransaction {
+		owned = q.lease.renew(began)
+	}
+	q.fetchedAt = time.Now()
+	added := q.submitDeferred(records, owned)
+	if added > 0 {
+		q.activeAt = q.fetchedAt
+	}
+	if d.rows > 0 {
+		q.askedAt, q.eager = q.fetchedAt, 4*added >= d.rows
+	}
+	return nil
 }
 
-func (s *state) submitDeferred(records []store.Record, batchSize int) {
+func (q *queue) submitDeferred(records []store.Record, owned context.Context) int {
+	batchSize, startBy := 1, time.Time{}
+	if q.store.HasQueue {
+		batchSize, startBy = q.BatchSize, q.fetchedAt.Add(startTimeout)
+	}
 	jobs := make([]*job, len(records))
 	for i, record := range records {
-		j := &job{Record: record, owned: context.Background(), limit: 1}
+		j := &job{Record: record, owned: owned, limit: 1}
 		if record.Attempts == 0 && !record.Alone {
 			j.limit = batchSize
 		}
@@ -128,7 +164,13 @@ func (s *state) submitDeferred(records []store.Record, batchSize int) {
 		}
 		jobs[i] = j
 	}
-	s.scheduler.submit(jobs)
+	return q.scheduler.submit(jobs, startBy)
+}
+
+// pollNow reads the queue as soon as there is room.
+func (s *state) pollNow() {
+	s.queueHasWork.Store(true)
+	s.scheduler.demanded.set()
 }
 
 // pollAfter reads the queue when a retry is due. A consumer without a broker does so often enough.
@@ -140,16 +182,6 @@ func (s *state) pollAfter(delay time.Duration) {
 	// The database rounds the delay up.
 	time.AfterFunc(max(delay, delay+time.Millisecond), func() {
 		s.retryTimers.Add(-1)
-		s.pollNow.set()
+		s.pollNow()
 	})
-}
-
-// releaseLanes lets other processes take this one's lanes at once.
-func (s *state) releaseLanes(ctx context.Context) {
-	if !s.store.HasQueue {
-		return
-	}
-	if _, err := s.store.Fetch(ctx, "", 0); err != nil {
-		s.Logger.Warn("cannot release the queue's keys", "error", err)
-	}
 }

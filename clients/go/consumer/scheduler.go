@@ -2,34 +2,13 @@ package consumer
 
 import (
 	"context"
-	"maps"
+	"math"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/google/uuid"
 )
-
-// laneKey separates deferred jobs from the broker's. The database keeps the order between them.
-type laneKey struct {
-	key      string
-	deferred bool
-}
-
-// lane holds the unfinished jobs of one key, or one job without a key. At any time it is either
-// ready, held by one worker, or paused. That keeps its jobs in order.
-type lane struct {
-	// key is nil for a message without one.
-	key  *laneKey
-	jobs []*job
-}
-
-// laneRun is the first jobs of a lane, which a worker holds.
-type laneRun struct {
-	lane *lane
-	jobs []*job
-}
 
 // scheduler passes lanes to workers, so that a slow message delays only its own key.
 type scheduler struct {
@@ -39,21 +18,22 @@ type scheduler struct {
 	changed *sync.Cond
 	lanes   map[*lane]struct{}
 	byKey   map[laneKey]*lane
-	ready   []*lane
-	// deferred and held have the queue's jobs and lanes that are in memory.
-	deferred          map[uuid.UUID]struct{}
-	held              map[string]struct{}
-	deferredBytes     int
-	capacity, workers int
+	// lines take turns. None is empty.
+	lines []*line
+	// busy counts the workers that hold a batch, and suspects their jobs by suspect limit.
+	busy     int
+	suspects map[int]int
+	// exclusive means that a job is running alone.
+	exclusive bool
 	// progressed means that a job has finished since the last call of progress.
 	progressed bool
+	holdings
 }
 
-func newScheduler(running context.Context, config Config) *scheduler {
+func newScheduler(running context.Context, w window) *scheduler {
 	s := &scheduler{
-		running: running, lanes: map[*lane]struct{}{}, byKey: map[laneKey]*lane{},
-		deferred: map[uuid.UUID]struct{}{}, held: map[string]struct{}{},
-		capacity: config.queueCapacity(), workers: config.Workers,
+		running: running, lanes: map[*lane]struct{}{}, byKey: map[laneKey]*lane{}, suspects: map[int]int{},
+		holdings: holdings{window: w, deferred: map[uuid.UUID]struct{}{}, demanded: newSignal()},
 	}
 	s.changed = sync.NewCond(&s.mu)
 	context.AfterFunc(running, func() {
@@ -64,25 +44,29 @@ func newScheduler(running context.Context, config Config) *scheduler {
 	return s
 }
 
-// submit queues jobs, except deferred ones that it already holds.
-func (s *scheduler) submit(jobs []*job) {
+// submit queues jobs, except deferred ones that it already holds, and returns their number. Unless
+// startBy is zero, it gives back those that have not started by then.
+func (s *scheduler) submit(jobs []*job, startBy time.Time) (added int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, j := range jobs {
 		var key *laneKey
 		if j.Deferred {
-			if _, held := s.deferred[j.Message.ID]; held {
+			if !s.hold(j) {
 				continue
 			}
-			s.deferred[j.Message.ID], s.held[j.Lane()] = struct{}{}, struct{}{}
-			s.deferredBytes += len(j.Message.Payload)
 			key = &laneKey{j.Lane(), true}
 		} else if j.Message.Key != nil {
 			key = &laneKey{key: string(j.Message.Key)}
 		}
+		added++
 		l := s.laneOf(key)
-		l.jobs = append(l.jobs, j)
+		if l.jobs = append(l.jobs, j); len(l.jobs) == 1 {
+			l.startBy = startBy
+			s.makeReady(l)
+		}
 	}
+	return added
 }
 
 func (s *scheduler) laneOf(key *laneKey) *lane {
@@ -94,71 +78,101 @@ func (s *scheduler) laneOf(key *laneKey) *lane {
 	if key != nil {
 		s.byKey[*key] = l
 	}
-	s.makeReady(l)
 	return l
 }
 
-// next waits for jobs that can share a transaction, and returns nil at shutdown. The caller must
-// pass the result to release.
-func (s *scheduler) next() []laneRun {
+// next waits for a batch, and returns nil at shutdown. The caller must pass it to release.
+func (s *scheduler) next() *batch {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for s.running.Err() == nil && len(s.ready) == 0 {
-		s.changed.Wait()
-	}
-	if s.running.Err() != nil {
-		return nil
-	}
-	var runs []laneRun
-	first := s.ready[0].jobs[0]
-	// The jobs of a batch have one origin.
-	for size, limit := 0, first.batchLimit(); len(s.ready) > 0 && s.ready[0].jobs[0].Deferred == first.Deferred; {
-		l, taken := s.ready[0], 0
-		for ; taken < len(l.jobs) && size < min(limit, l.jobs[taken].batchLimit()); taken++ {
-			size, limit = size+1, min(limit, l.jobs[taken].batchLimit())
+	for ; s.running.Err() == nil; s.changed.Wait() {
+		turn := s.turn()
+		if turn < 0 {
+			continue
 		}
-		if taken == 0 {
-			break
+		from := s.lines[turn]
+		b := from.take(s.budget(from))
+		if s.lines = slices.Delete(s.lines, turn, turn+1); len(from.lanes) > 0 {
+			s.lines = append(s.lines, from)
 		}
-		runs = append(runs, laneRun{l, slices.Clone(l.jobs[:taken])})
-		s.ready[0], s.ready = nil, s.ready[1:]
+		s.busy, s.exclusive = s.busy+1, b.alone
+		s.suspects[b.suspectLimit] += b.size
+		s.notify()
+		return b
 	}
-	return runs
+	return nil
 }
 
-// release removes the finished jobs and frees the lanes. It reports whether a lane of deferred
-// jobs has run to its end, and whether there is room again for a fetch.
-func (s *scheduler) release(runs []laneRun) (drained, madeRoom bool) {
+// turn returns the index of the line that may start a batch, or -1.
+func (s *scheduler) turn() int {
+	alone := s.aloneLine()
+	switch {
+	case s.exclusive || alone >= 0 && s.busy > 0:
+		return -1
+	case alone >= 0:
+		return alone
+	}
+	return slices.IndexFunc(s.lines, func(l *line) bool { return s.budget(l) > 0 })
+}
+
+func (s *scheduler) aloneLine() int {
+	return slices.IndexFunc(s.lines, func(l *line) bool { return l.alone })
+}
+
+// budget returns how many more jobs of the line may run now.
+func (s *scheduler) budget(l *line) int {
+	if l.suspectLimit == 0 {
+		return math.MaxInt
+	}
+	return l.suspectLimit - s.suspects[l.suspectLimit]
+}
+
+// release removes the finished jobs and frees the lanes. spent is 0 unless a handler has run.
+func (s *scheduler) release(b *batch, spent time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	wasFull := s.room() == 0
-	for _, run := range runs {
-		l, blocked, pause := run.lane, false, time.Duration(0)
-		// The unfinished jobs move up to the rest of the lane, which therefore need not move.
-		first := len(run.jobs)
-		for _, j := range slices.Backward(run.jobs) {
-			if j.finished {
-				s.forget(j)
-				s.progressed = s.progressed || j.owned.Err() == nil
-				blocked = blocked || j.blocks
-			} else {
-				first--
-				l.jobs[first], pause, j.pause = j, max(pause, j.pause), 0
-			}
-		}
-		clear(l.jobs[:first])
-		l.jobs = l.jobs[first:]
-		switch {
-		case blocked || len(l.jobs) == 0:
-			drained = drained || !blocked && run.jobs[0].Deferred
-			s.remove(l)
-		case pause > 0:
-			go s.resume(l, l.jobs[0].owned, pause)
-		default:
-			s.makeReady(l)
+	s.busy, s.exclusive = s.busy-1, false
+	s.suspects[b.suspectLimit] -= b.size
+	if b.deferred && spent > 0 {
+		s.window.observe(spent)
+	}
+	now := time.Now()
+	for _, run := range b.runs {
+		s.releaseLane(run, now)
+	}
+	if b.alone || b.suspectLimit > 0 {
+		s.changed.Broadcast()
+	}
+	s.notify()
+}
+
+func (s *scheduler) releaseLane(run laneRun, now time.Time) {
+	l, blocked, pause := run.lane, false, time.Duration(0)
+	// The unfinished jobs move up to the rest of the lane, which therefore need not move.
+	first := len(run.jobs)
+	for _, j := range slices.Backward(run.jobs) {
+		if j.finished {
+			s.forget(j)
+			s.progressed = s.progressed || !j.isRevoked()
+			blocked = blocked || j.blocks
+		} else {
+			first--
+			l.jobs[first], pause, j.pause = j, max(pause, j.pause), 0
 		}
 	}
-	return drained, wasFull && s.room() > 0
+	clear(l.jobs[:first])
+	l.jobs, l.running = l.jobs[first:], false
+	if run.spills {
+		l.spill()
+	}
+	switch {
+	case blocked:
+		s.remove(l)
+	case pause > 0:
+		go s.resume(l, l.jobs[0].owned, pause)
+	case s.retain(l, now):
+		s.makeReady(l)
+	}
 }
 
 func (s *scheduler) remove(l *lane) {
@@ -168,67 +182,37 @@ func (s *scheduler) remove(l *lane) {
 	delete(s.lanes, l)
 	if l.key != nil {
 		delete(s.byKey, *l.key)
-		if l.key.deferred {
-			delete(s.held, l.key.key)
-		}
 	}
 }
 
-func (s *scheduler) forget(j *job) {
-	if j.Deferred {
-		delete(s.deferred, j.Message.ID)
-		s.deferredBytes -= len(j.Message.Payload)
-	}
-}
-
-// resume makes the lane ready after the pause, or earlier if its first job is revoked.
+// resume makes the lane ready after the pause, or earlier if its first job is revoked meanwhile.
 func (s *scheduler) resume(l *lane, owned context.Context, pause time.Duration) {
+	revoked := owned.Done()
+	if l.key != nil && l.key.deferred {
+		// A deferral outlasts its lease, and must keep its backoff.
+		revoked = nil
+	}
 	select {
 	case <-time.After(pause):
-	case <-owned.Done():
+	case <-revoked:
 	case <-s.running.Done():
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.makeReady(l)
+	if s.retain(l, time.Now()) {
+		s.makeReady(l)
+	}
+	s.notify()
 }
 
 func (s *scheduler) makeReady(l *lane) {
-	s.ready = append(s.ready, l)
-	s.changed.Signal()
-}
-
-// queueRoom returns how many messages to ask the queue for.
-func (s *scheduler) queueRoom() int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.room()
-}
-
-func (s *scheduler) room() int {
-	switch {
-	case s.deferredBytes >= maxDeferredBytes:
-		return 0
-	case 2*len(s.deferred) <= s.capacity:
-		return s.capacity - len(s.deferred)
-	case len(s.held) < s.workers:
-		// A few slow keys must not keep the other keys from the idle workers.
-		return s.capacity / 2
+	c := l.jobs[0].class()
+	if i := slices.IndexFunc(s.lines, func(other *line) bool { return other.class == c }); i >= 0 {
+		s.lines[i].lanes = append(s.lines[i].lanes, l)
+	} else {
+		s.lines = append(s.lines, &line{c, []*lane{l}})
 	}
-	return 0
-}
-
-// heldLanes returns the digits of the queue's lanes that are in memory.
-func (s *scheduler) heldLanes() string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return strings.Join(slices.Collect(maps.Keys(s.held)), "")
-}
-
-func (s *scheduler) deferredJobs() int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return len(s.deferred)
+	s.changed.Signal()
 }
 
 // progress returns the time of the oldest unfinished message, or zero if there is none. It also

@@ -10,35 +10,90 @@ import (
 	"commitsend/internal/store"
 )
 
+const warningInterval = 10 * time.Second
+
 // state is what the goroutines of one running consumer share.
 type state struct {
 	Config
-	store     *store.Consumer
-	handler   func(ctx context.Context, nativeTx any, messages []Message) error
+	mode
+	store *store.Consumer
+	// handler takes the result of handlerTx, or else a *store.Closing.
+	handler   BatchHandler[any]
+	handlerTx func(ctx context.Context, native any) any
 	scheduler *scheduler
 	metrics   metrichook.Recorder
 	hasBroker bool
+
 	// running ends when shutdown starts.
 	running context.Context
+	stop    context.CancelFunc
 	// transactions ends when the shutdown timeout has passed.
 	transactions context.Context
-	// fail starts shutdown, and makes Run return the error.
-	fail func(error)
+	abort        context.CancelCauseFunc
+	// connected ends when Run returns.
+	connected  context.Context
+	disconnect context.CancelFunc
+	// failure is the error that Run returns.
+	failure atomic.Pointer[error]
 
-	// attempts is held exclusively by an attempt that must run alone.
-	attempts sync.RWMutex
+	// These serve handlers without a transaction.
+	connections   connections
+	lease         lease
+	peeks, claims combiner[claimKind, store.Verdict]
+	records       combiner[class, int]
+	probes        combiner[context.Context, struct{}]
+
 	// recovery lets one goroutine probe during an outage, while the others wait.
 	recovery sync.Mutex
 	// careful means that a process has crashed lately, so attempts are recorded before they begin.
 	careful atomic.Bool
 	// lost counts the deleted offsets that no heartbeat has carried yet.
 	lost atomic.Int64
-	// retryTimers counts the timers that will set pollNow.
+	// retryTimers counts the timers that will call pollNow.
 	retryTimers atomic.Int32
-	// unavailableLogged is when a handler's outage was last logged.
-	unavailableLogged atomic.Pointer[time.Time]
-	reportNow         signal
-	pollNow           signal
+	// queueHasWork makes the next fetch due as soon as there is room.
+	queueHasWork atomic.Bool
+	reportNow    signal
+	// loggedAt has the time of the last log line about each subject of mayLog.
+	loggedAt sync.Map
+}
+
+func newState(ctx context.Context, config Config, m mode, hasBroker bool) *state {
+	s := &state{
+		Config: config, mode: m, hasBroker: hasBroker,
+		metrics: metrichook.New(config.Name), reportNow: newSignal(),
+	}
+	if !m.batches {
+		s.BatchSize = 1
+	}
+	if m.withoutTransaction {
+		s.connections = make(connections, s.Connections)
+	}
+	s.running, s.stop = context.WithCancel(ctx)
+	s.connected, s.disconnect = context.WithCancel(context.WithoutCancel(ctx))
+	s.transactions, s.abort = context.WithCancelCause(s.connected)
+	s.scheduler = newScheduler(s.running, newWindow(s.Workers, s.BatchSize, hasBroker))
+	return s
+}
+
+// fail starts shutdown, and makes Run return the error.
+func (s *state) fail(err error) {
+	s.failure.CompareAndSwap(nil, &err)
+	s.stop()
+}
+
+// mayLog returns true for a subject at most once in an interval.
+func (s *state) mayLog(subject any, interval time.Duration) bool {
+	now := time.Now()
+	last, found := s.loggedAt.LoadOrStore(subject, now)
+	return !found || now.Sub(last.(time.Time)) >= interval && s.loggedAt.CompareAndSwap(subject, last, now)
+}
+
+// warnRarely logs a warning, unless it has logged the same constant text lately.
+func (s *state) warnRarely(text string, fields ...any) {
+	if s.mayLog(text, warningInterval) {
+		s.Logger.Warn(text, fields...)
+	}
 }
 
 // signal wakes one goroutine. Signals that it has not received yet count as one.

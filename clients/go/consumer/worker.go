@@ -1,7 +1,6 @@
 package consumer
 
 import (
-	"fmt"
 	"time"
 
 	"commitsend/internal/metrichook"
@@ -12,28 +11,59 @@ import (
 // work runs batches until shutdown.
 func (s *state) work() {
 	for s.awaitDatabase() {
-		runs := s.scheduler.next()
-		var jobs []*job
-		for _, run := range runs {
-			for _, j := range run.jobs {
-				// The broker delivers a revoked job again, with the later ones of its partition or channel.
-				if j.finished = j.owned.Err() != nil; !j.finished && j.deferral == nil {
-					jobs = append(jobs, j)
-				}
-			}
-		}
-		if len(jobs) > 0 {
-			s.attempt(jobs)
-		}
-		for _, run := range runs {
-			s.deferAll(run.jobs)
-		}
-		// A lane that has run to its end may have more messages. A consumer without a broker polls
-		// often enough.
-		if drained, madeRoom := s.scheduler.release(runs); madeRoom || drained && s.hasBroker {
-			s.pollNow.set()
+		if b := s.scheduler.next(); b != nil {
+			s.scheduler.release(b, s.process(b))
 		}
 	}
+}
+
+// process returns the time that the batch took, or 0 if no handler ran.
+func (s *state) process(b *batch) time.Duration {
+	began := time.Now()
+	jobs := make([]*job, 0, b.size)
+	for _, run := range b.runs {
+		for _, j := range run.jobs {
+			// A revoked job comes again, with the later ones of its key. A failure needs no lease.
+			if j.finished = j.isRevoked() && !(j.Deferred && b.requeues); !j.finished {
+				jobs = append(jobs, j)
+			}
+		}
+	}
+	if err := s.identify(jobs); err != nil {
+		s.stall(jobs, err)
+		return 0
+	}
+	ran := len(jobs) > 0 && !b.requeues && s.attempt(jobs, b.class)
+	s.drainOrSpill(b)
+	for _, run := range b.runs {
+		s.deferAll(run.jobs)
+	}
+	if !ran {
+		return 0
+	}
+	return time.Since(began)
+}
+
+// identify settles the ids that are derived from a position in Kafka.
+func (s *state) identify(jobs []*job) error {
+	var positional []*job
+	for _, j := range jobs {
+		if j.positional {
+			positional = append(positional, j)
+		}
+	}
+	if len(positional) == 0 {
+		return nil
+	}
+	err := s.connections.with(s.transactions, func() error {
+		return s.store.Identify(s.transactions, recordsOf(positional))
+	})
+	if err == nil {
+		for _, j := range positional {
+			j.positional, j.Reference = false, store.Reference(s.Name, j.Message)
+		}
+	}
+	return err
 }
 
 // committed acts on the verdicts of a transaction that has committed.
@@ -45,7 +75,7 @@ func (s *state) committed(jobs []*job, verdicts []store.Verdict) {
 		repeated := verdicts[i] == store.Duplicate || verdicts[i] == store.Waiting && j.Deferred
 		switch {
 		case verdicts[i] == store.Defer:
-			j.deferral = &store.Deferral{}
+			j.deferral, j.behindQueue = &store.Deferral{}, !j.Deferred
 			continue
 		case repeated && j.suspectedCommit != nil:
 			j.deferral = &store.Deferral{Err: j.suspectedCommit.Err, Retry: s.backoff(j), Ticket: j.suspectedCommit.Ticket}
@@ -75,55 +105,5 @@ func (s *state) committed(jobs []*job, verdicts []store.Verdict) {
 	}
 	if duplicates > 0 {
 		s.metrics.Count(metrichook.Duplicates, duplicates)
-	}
-}
-
-// failed decides what happens to the jobs that a handler has seen and that did not commit.
-func (s *state) failed(claimed []*job, failure *store.Failure) {
-	for _, j := range claimed {
-		if j.suspectedCommit = nil; failure.Ticket != "" && !failure.Intact {
-			j.suspectedCommit = failure
-		}
-	}
-	switch postponement := source.PostponementOf(failure.Err); {
-	case s.transactions.Err() != nil:
-		// Shutdown has cancelled the handler, and the messages are delivered again.
-	case failure.Ended:
-		for _, j := range claimed {
-			j.deferral = &store.Deferral{Err: failure.Err, Ticket: failure.Ticket}
-		}
-	case postponement != nil:
-		s.postpone(claimed, failure, postponement)
-	case !s.probe(s.transactions):
-		for _, j := range claimed {
-			s.Logger.Warn(fmt.Sprintf("message %s used no attempt", j.Message.ID), "error", failure.Err)
-			j.wait()
-		}
-	case len(claimed) > 1:
-		s.Logger.Warn("batch failed; its messages are tried in smaller batches",
-			"messages", len(claimed), "error", failure.Err)
-		for _, j := range claimed {
-			j.limit = (len(claimed) + 1) / 2
-		}
-	default:
-		j := claimed[0]
-		j.deferral = &store.Deferral{Err: failure.Err, Ticket: failure.Ticket}
-		if !source.IsPermanent(failure.Err) {
-			j.deferral.Retry = s.backoff(j)
-		}
-	}
-}
-
-func (s *state) backoff(j *job) time.Duration {
-	return source.Backoff(j.Attempts+1, s.InitialBackoff, s.MaxBackoff)
-}
-
-// stall makes jobs wait after an error that no handler has caused.
-func (s *state) stall(jobs []*job, err error) {
-	if s.transactions.Err() == nil {
-		s.Logger.Warn("cannot start a transaction; no attempt is used", "id", jobs[0].Message.ID, "error", err)
-	}
-	for _, j := range jobs {
-		j.wait()
 	}
 }

@@ -91,13 +91,5 @@ func Once(
 
 // NewInbox returns the inbox for [consumer.Run].
 func NewInbox(db *sql.DB) *consumer.Inbox[*sql.Tx] {
-	return store.NewInbox[*sql.Tx](store.MySQL{}, store.Driver{
-		Begin: func(ctx context.Context, use store.Use) (store.Transaction, error) {
-			return begin(ctx, db, use)
-		},
-		Fetch: func(ctx context.Context, s store.Statement, row func(store.Rows) error) error {
-			// The procedure runs its own transaction.
-			return store.EachRow(ctx, db, s, row)
-		},
-	})
+	return store.NewInbox[*sql.Tx](store.MySQL{}, newDriver(store.SQLPool{DB: db}))
 }

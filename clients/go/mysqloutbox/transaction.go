@@ -17,19 +17,31 @@ const sessionSQL = "select connection_id(), concat_ws(' ', @@hostname, @@port, u
 // write of a handler that ignored the error would otherwise commit by itself.
 type transaction struct {
 	*store.SQLTx
-	db      *sql.DB
+	pool    store.SQLPool
 	session uint64
 	server  string
 	// ended means that a commit or rollback has succeeded, and broken that one has failed.
 	ended, broken bool
 }
 
-func begin(ctx context.Context, db *sql.DB, use store.Use) (store.Transaction, error) {
-	inner, err := store.BeginSQL(ctx, db, use)
+func newDriver(pool store.SQLPool) store.Driver {
+	return store.Driver{
+		Begin: func(ctx context.Context, use store.Use) (store.Transaction, error) {
+			return begin(ctx, pool, use)
+		},
+		Adapt: func(_ context.Context, reserve bool) (store.Driver, error) {
+			return newDriver(store.NewSQLPool(pool.DB, reserve)), nil
+		},
+		Call: pool.Call, Pool: pool.Describe(), Close: pool.Unreserve,
+	}
+}
+
+func begin(ctx context.Context, pool store.SQLPool, use store.Use) (store.Transaction, error) {
+	inner, err := store.BeginSQL(ctx, pool, use)
 	if err != nil {
 		return store.Transaction{}, err
 	}
-	tx := &transaction{SQLTx: inner, db: db}
+	tx := &transaction{SQLTx: inner, pool: pool}
 	_, err = tx.ExecContext(ctx, "set @commitsend_autocommit = @@autocommit, autocommit = 0")
 	if err == nil && use == store.ForHandler {
 		err = tx.QueryRowContext(ctx, sessionSQL).Scan(&tx.session, &tx.server)
@@ -90,15 +102,13 @@ func (tx *transaction) kill() {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), store.CleanupTimeout)
 	defer cancel()
-	conn, err := tx.db.Conn(ctx)
-	if err != nil {
-		return
-	}
-	defer conn.Close()
-	var own uint64
-	var server string
-	err = conn.QueryRowContext(ctx, sessionSQL).Scan(&own, &server)
-	if err == nil && server == tx.server && own != tx.session {
-		_, _ = conn.ExecContext(ctx, fmt.Sprint("kill ", tx.session))
-	}
+	_ = tx.pool.With(ctx, store.ForRenewal, func(conn *sql.Conn) error {
+		var own uint64
+		var server string
+		err := conn.QueryRowContext(ctx, sessionSQL).Scan(&own, &server)
+		if err == nil && server == tx.server && own != tx.session {
+			_, _ = conn.ExecContext(ctx, fmt.Sprint("kill ", tx.session))
+		}
+		return err
+	})
 }

@@ -2,27 +2,20 @@ package pgxoutbox
 
 import (
 	"context"
-	"errors"
-	"time"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"commitsend/internal/compat"
 	"commitsend/internal/store"
 )
 
-// maintenanceWait is how long the consumer's own statements wait for the pool before they open a
-// connection. pgxpool's default size can equal the number of workers.
-const maintenanceWait = 2 * time.Second
-
 var readCommitted = pgx.TxOptions{IsoLevel: pgx.ReadCommitted}
 
 func newDriver(db Beginner) store.Driver {
 	if pool, ok := db.(*pgxpool.Pool); ok {
 		driver := poolDriver{pool: pool}
-		return store.Driver{Begin: driver.begin, Adapt: driver.adapt}
+		return store.Driver{Begin: driver.begin, Adapt: driver.adapt, Pool: driver.describe()}
 	}
 	return store.Driver{Begin: func(ctx context.Context, _ store.Use) (store.Transaction, error) {
 		tx, err := db.BeginTx(ctx, readCommitted)
@@ -31,8 +24,10 @@ func newDriver(db Beginner) store.Driver {
 		}
 		result := transaction(tx)
 		result.Release = func(bool) {}
-		// Only the handler's goroutine may touch tx, so the connection keeps its slot in the pool.
-		result.Abandon = func() { interrupt(tx.Conn().PgConn()) }
+		conn := connOf(tx)
+		result.Abandon = func() { store.Interrupt(conn.PgConn()) }
+		// A running handler may touch tx, so the connection keeps its slot in the pool until then.
+		result.Reclaim = func() { _ = tx.Rollback(context.Background()) }
 		return result, nil
 	}}
 }
@@ -50,31 +45,22 @@ func transaction(tx pgx.Tx) store.Transaction {
 	}
 }
 
-// interrupt cancels the running statement and closes the socket. Unlike Close, both are safe while
-// another goroutine uses the connection.
-func interrupt(conn *pgconn.PgConn) {
-	ctx, cancel := context.WithTimeout(context.Background(), store.CleanupTimeout)
-	defer cancel()
-	_ = conn.CancelRequest(ctx)
-	_ = conn.Conn().Close()
-}
-
 type poolDriver struct {
 	pool *pgxpool.Pool
-	// spare has at most one connection, for reading the queue. adapt sets it.
+	// spare has at most one connection, for fetches and heartbeats. adapt sets it.
 	spare *pgxpool.Pool
 }
 
 // adapt replaces the pool by a copy that prepares no statements, if a pooler would lose them. That
 // covers everything that a handler can run, including batches and COPY.
-func (d poolDriver) adapt(ctx context.Context) (store.Driver, error) {
+func (d poolDriver) adapt(ctx context.Context, _ bool) (store.Driver, error) {
 	var loses bool
 	err := pgx.BeginFunc(ctx, d.pool, func(tx pgx.Tx) (err error) {
 		loses, err = store.LosesStatements(ctx, defaultQuery(tx), tx.Conn().PgConn().PID())
 		return err
 	})
 	if err != nil {
-		return store.Driver{}, err
+		return store.Driver{}, d.describe().Explain(err)
 	}
 	closePool := func() {}
 	if loses {
@@ -95,7 +81,7 @@ func (d poolDriver) adapt(ctx context.Context) (store.Driver, error) {
 		go d.spare.Close()
 		closePool()
 	}
-	return store.Driver{Begin: d.begin, BeginWith: d.beginWith, Fetch: d.fetch, Close: closeAll}, nil
+	return store.Driver{Begin: d.begin, BeginWith: d.beginWith, Call: d.call, Close: closeAll}, nil
 }
 
 // single returns a pool for one connection. A pool, unlike a connection, runs the application's
@@ -160,51 +146,26 @@ func beginAndScan(
 	return results.(interface{ Tx() pgx.Tx }).Tx(), nil
 }
 
-// borrowed is a connection of a pool. own is that pool if it exists only for this connection.
-type borrowed struct {
-	*pgxpool.Conn
-	own *pgxpool.Pool
-}
-
-func (d poolDriver) acquire(ctx context.Context, use store.Use) (borrowed, error) {
-	switch use {
-	case store.ForHandler:
-		conn, err := d.pool.Acquire(ctx)
-		return borrowed{Conn: conn}, err
-	case store.ForMaintenance:
-		limited, cancel := context.WithTimeout(ctx, maintenanceWait)
-		defer cancel()
-		if conn, err := d.pool.Acquire(limited); !errors.Is(err, context.DeadlineExceeded) {
-			return borrowed{Conn: conn}, err
+// call commits one statement in one round trip.
+func (d poolDriver) call(
+	ctx context.Context, use store.Use, s store.Statement, row func(store.Rows) error,
+) error {
+	conn, err := d.acquire(ctx, use)
+	if err != nil {
+		return err
+	}
+	batch := new(pgx.Batch)
+	batch.Queue("begin isolation level read committed")
+	batch.Queue(s.SQL, s.Args...).Query(func(rows pgx.Rows) error {
+		for rows.Next() {
+			if err := row(rows); err != nil {
+				return err
+			}
 		}
-	}
-	own, err := d.single(ctx)
-	if err != nil {
-		return borrowed{}, err
-	}
-	conn, err := own.Acquire(ctx)
-	if err != nil {
-		go own.Close()
-	}
-	return borrowed{conn, own}, err
-}
-
-func (b borrowed) transaction(tx pgx.Tx) store.Transaction {
-	result := transaction(tx)
-	result.Release = b.release
-	result.Abandon = func() { interrupt(b.Hijack().PgConn()) }
-	return result
-}
-
-func (b borrowed) release(reusable bool) {
-	if !reusable {
-		ctx, cancel := context.WithTimeout(context.Background(), store.CleanupTimeout)
-		defer cancel()
-		_ = b.Conn.Conn().Close(ctx)
-	}
-	b.Release()
-	if b.own != nil {
-		// Close waits for a broken connection's cleanup.
-		go b.own.Close()
-	}
+		return rows.Err()
+	})
+	batch.Queue("commit")
+	err = conn.SendBatch(ctx, batch).Close()
+	conn.release(err == nil)
+	return err
 }

@@ -2,30 +2,54 @@ package sqloutbox
 
 import (
 	"context"
+	"database/sql"
 	"reflect"
 
 	"commitsend/internal/store"
 )
 
 func newDriver(db Beginner) store.Driver {
-	plain := store.Driver{Begin: func(ctx context.Context, use store.Use) (store.Transaction, error) {
-		tx, err := store.BeginSQL(ctx, db, use)
-		if err != nil {
-			return store.Transaction{}, err
-		}
-		return tx.Transaction(), nil
-	}}
-	driver := plain
-	driver.Adapt = func(ctx context.Context) (store.Driver, error) {
-		loses, err := losesStatements(ctx, db)
-		if !loses {
-			return plain, err
-		}
-		return store.Driver{Begin: func(ctx context.Context, use store.Use) (store.Transaction, error) {
-			return beginWithoutStatements(ctx, db, use)
-		}}, nil
+	native, ok := db.(*sql.DB)
+	if !ok {
+		return store.Driver{Begin: starter{db: db}.begin}
 	}
-	return driver
+	pool := store.SQLPool{DB: native}
+	adapt := func(ctx context.Context, reserve bool) (store.Driver, error) {
+		loses, err := losesStatements(ctx, pool)
+		own := store.NewSQLPool(native, reserve)
+		return store.Driver{Begin: starter{own, loses}.begin, Close: own.Unreserve}, err
+	}
+	return store.Driver{Begin: starter{db: pool}.begin, Adapt: adapt, Pool: pool.Describe()}
+}
+
+type starter struct {
+	db Beginner
+	// deallocates makes pgx and the server forget their prepared statements. A pooler keeps the same
+	// server connection until the commit, so those that follow are safe.
+	deallocates bool
+}
+
+func (s starter) begin(ctx context.Context, use store.Use) (store.Transaction, error) {
+	tx, err := store.BeginSQL(ctx, s.db, use)
+	if err != nil {
+		return store.Transaction{}, err
+	}
+	result := tx.Transaction()
+	err = withPgx(tx, func(conn pgxConn) error {
+		// Unlike lib/pq, pgx lets a statement outlast the context of its transaction.
+		result.Abandon = func() {
+			store.Interrupt(pgConnOf(conn))
+			tx.Cancel()
+		}
+		if s.deallocates {
+			return conn.DeallocateAll(ctx)
+		}
+		return nil
+	})
+	if err != nil {
+		tx.Cancel()
+	}
+	return result, err
 }
 
 // losesStatements reports whether pgx is behind a pooler that loses its prepared statements.
@@ -38,8 +62,7 @@ func losesStatements(ctx context.Context, db Beginner) (bool, error) {
 	defer tx.Rollback()
 	var pid uint32
 	err = withPgx(tx, func(conn pgxConn) error {
-		low := reflect.ValueOf(conn).MethodByName("PgConn").Call(nil)[0].Interface()
-		pid = low.(interface{ PID() uint32 }).PID()
+		pid = pgConnOf(conn).PID()
 		return nil
 	})
 	if pid == 0 {
@@ -48,23 +71,13 @@ func losesStatements(ctx context.Context, db Beginner) (bool, error) {
 	return store.LosesStatements(ctx, store.SQLQuery(tx), pid)
 }
 
-// beginWithoutStatements makes pgx and the server forget their prepared statements. The pooler
-// keeps the same server connection until the commit, so those that follow are safe.
-func beginWithoutStatements(ctx context.Context, db Beginner, use store.Use) (store.Transaction, error) {
-	tx, err := store.BeginSQL(ctx, db, use)
-	if err != nil {
-		return store.Transaction{}, err
-	}
-	if err := withPgx(tx, func(conn pgxConn) error { return conn.DeallocateAll(ctx) }); err != nil {
-		tx.Cancel()
-		return store.Transaction{}, err
-	}
-	return tx.Transaction(), nil
-}
-
 // pgxConn is a *pgx.Conn. Importing that type would link pgx into programs that use lib/pq.
 type pgxConn interface {
 	DeallocateAll(context.Context) error
+}
+
+func pgConnOf(conn pgxConn) store.PgConn {
+	return reflect.ValueOf(conn).MethodByName("PgConn").Call(nil)[0].Interface().(store.PgConn)
 }
 
 // withPgx calls use if the transaction's driver is pgx.

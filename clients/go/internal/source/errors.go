@@ -22,6 +22,8 @@ type Postponement struct {
 	// Outage replaces Delay by a backoff that grows while the outage lasts.
 	Outage bool
 	Delay  time.Duration
+	// ForOthers means that another process should take the message, so this one plans no wake-up.
+	ForOthers bool
 }
 
 func (p *Postponement) Error() string { return p.Err.Error() }

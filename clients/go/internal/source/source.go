@@ -47,8 +47,13 @@ type Settings struct {
 	Consumer string
 	IDHeader string
 	Logger   *slog.Logger
-	// MaxPending is the most unfinished deliveries that the session may submit.
+	// MaxPending is the most unfinished deliveries that the session may submit. It may submit as many
+	// again while slow partitions hold those.
 	MaxPending int
+	// Workers is the number of handlers that can run at a time.
+	Workers int
+	// Starved reports whether a worker is idle because no delivery can start.
+	Starved func() bool
 	// Submit queues deliveries and never blocks.
 	Submit func(...Delivery)
 	// Check waits until the consumer can work. It returns false if the consumer shuts down first.

@@ -24,13 +24,14 @@ const (
 // The driver needs the commit's SQL before the ticket is known, so the ticket travels in a setting
 // that ends with the transaction. The ticket 0 means that nothing was claimed.
 const (
-	claimAndKeepSQL = `select claim from {schema}.inbox_claim($1, $2, $3, $4, $5) claim
-		where set_config('commitsend.ticket', split_part(claim, ' ', 2), true) is not null`
+	claimSQL           = "select claim from {schema}.inbox_claim($1, $2, $3, $4, $5) claim" + keepTicketSQL
+	claimRecordedSQL   = "select claim from {schema}.inbox_claim_recorded($1, $2, $3, $4) claim" + keepTicketSQL
+	keepTicketSQL      = " where set_config('commitsend.ticket', split_part(claim, ' ', 2), true) is not null"
 	verifyAndCommitSQL = verifyTicketSQL + `
 		from current_setting('commitsend.ticket', true) ticket where ticket is distinct from '0'; commit`
 )
 
-// Attempt is the open transaction of a claim. Finish or Abandon must end it.
+// Attempt is the open transaction of a claim. Finish, Rollback or Abandon must end it.
 type Attempt struct {
 	// Verdicts has one element for each record.
 	Verdicts []Verdict
@@ -54,16 +55,20 @@ type Failure struct {
 // Claim begins an attempt. The records are all from the broker, or all from the queue with the
 // same number of attempts.
 func (c *Consumer) Claim(
-	ctx context.Context, records []*Record, started bool, timeout time.Duration,
+	ctx context.Context, records []*Record, recorded bool, timeout time.Duration,
 ) (*Attempt, error) {
-	args := []any{c.Name, references(records), records[0].attemptsArg(), started, ceilMillis(timeout)}
+	args := []any{c.Name, references(records), records[0].attemptsArg(), recorded, ceilMillis(timeout)}
+	function, statement := "inbox_claim", c.claimSQL
+	if c.claimsAsRecorded(records, recorded) {
+		function, statement, args = "inbox_claim_recorded", c.claimRecordedSQL, slices.Delete(args, 3, 4)
+	}
 	a := &Attempt{dialect: c.dialect}
 	var result string
 	var err error
 	if c.driver.BeginWith != nil {
-		a.tx, err = c.driver.BeginWith(ctx, Statement{c.claimSQL, args}, &result, c.commitSQL)
+		a.tx, err = c.driver.BeginWith(ctx, Statement{statement, args}, &result, verifyAndCommitSQL)
 	} else if a.tx, err = c.driver.Begin(ctx, ForHandler); err == nil {
-		if err = c.call(ctx, a.tx.Query, "inbox_claim", args, &result); err != nil {
+		if err = c.call(ctx, a.tx.Query, function, args, &result); err != nil {
 			a.tx.end(ctx, false)
 		}
 	}
@@ -74,9 +79,16 @@ func (c *Consumer) Claim(
 	a.Verdicts = parseVerdicts(letters)
 	if a.ticket, err = strconv.ParseUint(ticket, 10, 64); err != nil || len(a.Verdicts) != len(records) {
 		a.tx.end(ctx, false)
-		return nil, fmt.Errorf("inbox_claim returned %q for %d messages", result, len(records))
+		return nil, unexpected(function, result, records)
 	}
 	return a, nil
+}
+
+// claimsAsRecorded chooses inbox_claim_recorded. On MySQL, only that one is cheap for every batch.
+func (c *Consumer) claimsAsRecorded(records []*Record, recorded bool) bool {
+	const minBatch = 4
+	_, isMySQL := c.dialect.(MySQL)
+	return c.HasRuns && (recorded || isMySQL && len(records) >= minBatch)
 }
 
 // Native returns the driver's transaction.
@@ -117,9 +129,18 @@ func (a *Attempt) Finish(ctx context.Context, cause error) *Failure {
 	return failure
 }
 
-// Abandon ends an attempt whose handler may still be running.
-func (a *Attempt) Abandon(cause error) *Failure {
+// Rollback ends an attempt that no handler has seen.
+func (a *Attempt) Rollback(ctx context.Context) { a.tx.end(ctx, true) }
+
+// Abandon ends an attempt whose handler may run until returned is closed.
+func (a *Attempt) Abandon(cause error, returned <-chan struct{}) *Failure {
 	a.tx.Abandon()
+	if a.tx.Reclaim != nil {
+		go func() {
+			<-returned
+			a.tx.Reclaim()
+		}()
+	}
 	return a.failure(cause)
 }
 

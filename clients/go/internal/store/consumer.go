@@ -4,23 +4,16 @@ import (
 	"context"
 	"database/sql"
 	"encoding/hex"
-	"encoding/json"
-	"fmt"
+	"strings"
 	"time"
 
 	"github.com/google/uuid"
-
-	"commitsend/internal/source"
 )
 
 const (
 	probeTimeout       = 10 * time.Second
 	maintenanceTimeout = time.Minute
-	// A dead letter's topic is indexed, and PostgreSQL limits the size of an index entry.
-	maxTopicBytes = 255
-	// MySQL adds a prefix, and cuts at 4,096 bytes even inside a character.
-	maxErrorBytes = 3900
-	pruneBatch    = 10_000
+	pruneBatch         = 10_000
 )
 
 // Policy is the part of a consumer's configuration that the inbox's functions apply.
@@ -30,6 +23,10 @@ type Policy struct {
 	MaxAttempts int
 	MaxPending  int
 	BlockKey    bool
+	// HeartbeatInterval tells the database how soon silence means a crash.
+	HeartbeatInterval time.Duration
+	// NeedsLeases means that only a lease keeps another process from running the same message.
+	NeedsLeases bool
 }
 
 // Consumer calls the inbox's functions for one run of a consumer. consumer/README.md
@@ -37,12 +34,14 @@ type Policy struct {
 type Consumer struct {
 	Policy
 	// HasQueue is false if inbox_due and inbox_defer stand in for inbox_fetch and inbox_requeue.
-	HasQueue  bool
-	run       string
-	dialect   Dialect
-	driver    Driver
-	claimSQL  string
-	commitSQL string
+	HasQueue bool
+	// HasRuns is false on a schema without inbox_fetch_lanes and the functions that came with it.
+	HasRuns          bool
+	run              string
+	dialect          Dialect
+	driver           Driver
+	claimSQL         string
+	claimRecordedSQL string
 }
 
 // Open returns a consumer of the inbox, which must be closed. It may connect.
@@ -52,7 +51,7 @@ func Open[Tx any](ctx context.Context, in *Inbox[Tx], policy Policy) (*Consumer,
 		Policy: policy, HasQueue: true, run: hex.EncodeToString(run[:]), dialect: in.dialect, driver: in.driver,
 	}
 	if schema, ok := in.dialect.(Schema); ok {
-		c.claimSQL, c.commitSQL = schema.sql(claimAndKeepSQL), verifyAndCommitSQL
+		c.claimSQL, c.claimRecordedSQL = schema.sql(claimSQL), schema.sql(claimRecordedSQL)
 	}
 	if in.driver.Adapt == nil {
 		return c, nil
@@ -60,7 +59,7 @@ func Open[Tx any](ctx context.Context, in *Inbox[Tx], policy Policy) (*Consumer,
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	var err error
-	if c.driver, err = in.driver.Adapt(ctx); err != nil {
+	if c.driver, err = in.driver.Adapt(ctx, policy.NeedsLeases); err != nil {
 		return nil, in.dialect.hint(err, writerRole)
 	}
 	return c, nil
@@ -107,86 +106,6 @@ func (c *Consumer) Identify(ctx context.Context, records []*Record) error {
 	return err
 }
 
-// Start records that attempts begin, so that a crash can be traced to them.
-func (c *Consumer) Start(ctx context.Context, records []*Record, alone bool) error {
-	return c.write(ctx, func(ctx context.Context, q Query) error {
-		return c.call(ctx, q, "inbox_start", []any{c.Name, references(records), c.run, alone})
-	})
-}
-
-// Deferral is why a message was not applied. The zero value only makes it wait for its turn.
-type Deferral struct {
-	Err error
-	// Retry is the backoff after Err. Zero means that no other attempt may follow.
-	Retry  time.Duration
-	Ticket string
-	// Postponement, if set, replaces Retry, and no attempt is used. An older schema cannot take it.
-	Postponement *source.Postponement
-}
-
-// The outcomes of inbox_requeue. Only inbox_defer returns OutcomeFull.
-const (
-	OutcomeWaiting = "waiting"
-	OutcomeDead    = "dead"
-	OutcomeDone    = "done"
-	OutcomeFull    = "full"
-)
-
-// Deferred is the result of [Consumer.Defer].
-type Deferred struct {
-	Outcome  string
-	Attempts int
-	Error    string
-}
-
-// Defer hands the database a message that was not applied.
-func (c *Consumer) Defer(ctx context.Context, r *Record, d Deferral) (Deferred, error) {
-	m := r.Message
-	headers := make(map[string]string, len(m.Headers))
-	for name, value := range m.Headers {
-		headers[toText(name)] = toText(value)
-	}
-	headersJSON, err := json.Marshal(headers)
-	if err != nil {
-		return Deferred{}, err
-	}
-	envelope, err := encodeEnvelope(m)
-	if err != nil {
-		return Deferred{}, err
-	}
-	var key, problem, retry any
-	if m.Key != nil {
-		key = m.Key
-	}
-	if d.Err != nil {
-		// Sprint also handles an error whose Error method panics on a nil receiver.
-		problem = Truncate(fmt.Sprint(d.Err), maxErrorBytes)
-	}
-	switch p := d.Postponement; {
-	case p != nil && !p.Outage:
-		retry = ceilMillis(p.Delay)
-	case p == nil && d.Retry > 0:
-		retry = ceilMillis(d.Retry)
-	}
-	function, variant := "inbox_requeue", any(d.Postponement == nil)
-	if !c.HasQueue {
-		function, variant = "inbox_defer", c.MaxPending
-	}
-	args := []any{
-		c.Name, r.Reference, Truncate(m.Topic, maxTopicBytes), m.Partition, m.Offset, key,
-		append([]byte{}, m.Payload...), orNull(toText(m.ContentType)), string(headersJSON), envelope,
-		r.Created.UnixMilli(), r.attemptsArg(), problem, retry, orNull(d.Ticket), c.MaxAttempts,
-		variant, c.BlockKey,
-	}
-	var outcome string
-	var attempts sql.NullInt64
-	var text sql.NullString
-	err = c.write(ctx, func(ctx context.Context, q Query) error {
-		return c.call(ctx, q, function, args, &outcome, &attempts, &text)
-	})
-	return Deferred{outcome, int(attempts.Int64), toText(text.String)}, err
-}
-
 // Backlog is what a process has not applied yet.
 type Backlog struct {
 	// Since is zero if nothing waits.
@@ -196,18 +115,25 @@ type Backlog struct {
 }
 
 // Heartbeat reports the backlog, unless that is nil, and an event of the process. It returns
-// whether attempts must be recorded by Start.
+// whether attempts must be recorded first.
 func (c *Consumer) Heartbeat(
 	ctx context.Context, event string, lost int64, backlog *Backlog,
 ) (careful bool, err error) {
-	err = c.write(ctx, func(ctx context.Context, q Query) error {
+	function, args := "inbox_heartbeat", []any{c.Name, c.Instance, event, lost}
+	if c.HasRuns {
+		function = "inbox_run_heartbeat"
+		args = []any{c.Name, c.Instance, c.run, event, lost, ceilMillis(c.HeartbeatInterval)}
+	} else if event == "stopping" {
+		args[2] = "alive"
+	}
+	err = c.transact(ctx, ForRenewal, maintenanceTimeout, func(ctx context.Context, q Query) error {
 		if backlog != nil {
 			err := c.dialect.report(ctx, q, c.Name, orNull(backlog.Since), backlog.Messages, c.Instance)
 			if err != nil {
 				return err
 			}
 		}
-		return c.call(ctx, q, "inbox_heartbeat", []any{c.Name, c.Instance, event, lost}, &careful)
+		return c.call(ctx, q, function, args, &careful)
 	})
 	return careful, err
 }
@@ -233,6 +159,23 @@ func (c *Consumer) call(ctx context.Context, q Query, function string, args []an
 		return q.exec(ctx, s.SQL, s.Args...)
 	}
 	return q.each(ctx, s.SQL, s.Args, func(rows Rows) error { return rows.Scan(dest...) })
+}
+
+// callAlone commits one function in as few round trips as the driver allows.
+func (c *Consumer) callAlone(
+	ctx context.Context, use Use, function string, args []any, row func(Rows) error,
+) error {
+	ctx, cancel := context.WithTimeout(ctx, maintenanceTimeout)
+	defer cancel()
+	s := c.dialect.statement(function, args...)
+	// Of MySQL's procedures, only the fetches run their own transaction.
+	_, isPostgres := c.dialect.(Schema)
+	if c.driver.Call != nil && (isPostgres || strings.HasPrefix(function, "inbox_fetch")) {
+		return c.driver.Call(ctx, use, s, row)
+	}
+	return c.commit(ctx, use, func(ctx context.Context, q Query) error {
+		return q.each(ctx, s.SQL, s.Args, row)
+	})
 }
 
 func (c *Consumer) write(ctx context.Context, run func(context.Context, Query) error) error {

@@ -3,6 +3,7 @@ package store
 import (
 	"context"
 	"crypto/rand"
+	"net"
 	"time"
 )
 
@@ -23,6 +24,8 @@ type Transaction struct {
 	// Abandon replaces Rollback and Release while a handler may still use the transaction. It
 	// cancels the running statement and closes the connection.
 	Abandon func()
+	// Reclaim, if set, frees the pool's slot once the abandoned handler has returned.
+	Reclaim func()
 	// IsIntact is set by [Driver.BeginWith]. It reports whether the connection is in a transaction
 	// that can commit.
 	IsIntact func() bool
@@ -47,6 +50,8 @@ const (
 	ForMaintenance
 	// ForProbe must not fail because a pooled connection is stale.
 	ForProbe
+	// ForRenewal is for fetches and heartbeats, which should not even wait for a handler.
+	ForRenewal
 )
 
 // Statement is SQL with its arguments.
@@ -61,11 +66,14 @@ type Driver struct {
 	// BeginWith starts a handler's transaction and scans the value of first into dest, in one round
 	// trip if it can. The transaction's Commit runs the SQL in commit.
 	BeginWith func(ctx context.Context, first Statement, dest any, commit string) (Transaction, error)
-	// Fetch commits a call of inbox_fetch in fewer round trips than Begin needs, and calls row for
-	// each row of its result.
-	Fetch func(ctx context.Context, s Statement, row func(Rows) error) error
-	// Adapt returns the driver that a consumer uses, which may depend on the server.
-	Adapt func(context.Context) (Driver, error)
+	// Call commits one statement in fewer round trips than Begin needs, and calls row for each row
+	// of its result. On MySQL, the procedure must run its own transaction.
+	Call func(ctx context.Context, use Use, s Statement, row func(Rows) error) error
+	// Adapt returns the driver that a consumer uses, which may depend on the server. With reserve,
+	// it may keep one of the pool's connections for ForRenewal.
+	Adapt func(ctx context.Context, reserve bool) (Driver, error)
+	// Pool is nil if the application's pool cannot be inspected.
+	Pool *Pool
 	// Close releases what Adapt has opened.
 	Close func()
 }
@@ -104,4 +112,20 @@ func LosesStatements(ctx context.Context, q Query, pid uint32) (bool, error) {
 	var server int64
 	err := q.scan(ctx, &server, statement)
 	return server != 0 && server != int64(pid), err
+}
+
+// PgConn is a *pgconn.PgConn. Importing that type would link pgx into programs that use lib/pq.
+type PgConn interface {
+	PID() uint32
+	CancelRequest(context.Context) error
+	Conn() net.Conn
+}
+
+// Interrupt cancels the running statement and closes the socket. Unlike Close, both are safe while
+// another goroutine uses the connection.
+func Interrupt(conn PgConn) {
+	ctx, cancel := context.WithTimeout(context.Background(), CleanupTimeout)
+	defer cancel()
+	_ = conn.CancelRequest(ctx)
+	_ = conn.Conn().Close()
 }

@@ -8,46 +8,47 @@ import (
 	"github.com/google/uuid"
 )
 
-// OpenQueue sets HasQueue. missing is the server's error if inbox_fetch or the privilege to call
-// it is missing, and err is any other error.
+// OpenQueue sets HasQueue and HasRuns. missing says which function, or privilege to call it, is
+// missing, and err is any other error.
 func (c *Consumer) OpenQueue(ctx context.Context) (missing, err error) {
-	_, err = c.read(ctx, "inbox_fetch", c.Name, c.run, "", 0)
-	if c.HasQueue = !IsMisconfigured(err); !c.HasQueue {
-		return err, nil
+	function := "inbox_fetch"
+	_, err = c.read(ctx, function, c.Name, c.run, "", 0)
+	if c.HasQueue = err == nil; c.HasQueue {
+		function = "inbox_fetch_lanes"
+		_, err = c.read(ctx, function, c.Name, c.run, "", 0, 1)
+	}
+	if c.HasRuns = err == nil; IsMisconfigured(err) {
+		return fmt.Errorf("cannot call %s: %w", function, err), nil
 	}
 	return nil, err
 }
 
-// Fetch renews the leases of the held lanes, releases the others, and leases further ones. It
-// returns their messages, each lane in its order.
-func (c *Consumer) Fetch(ctx context.Context, held string, maxRows int) ([]Record, error) {
-	records, err := c.read(ctx, "inbox_fetch", c.Name, c.run, held, maxRows)
+// FetchLanes renews the leases of the held lanes, releases the others, and leases further ones. It
+// returns up to laneRows messages of each, in order.
+func (c *Consumer) FetchLanes(ctx context.Context, held string, maxRows, laneRows int) ([]Record, error) {
+	if !c.HasRuns {
+		return c.Fetch(ctx, held, maxRows)
+	}
+	records, err := c.read(ctx, "inbox_fetch_lanes", c.Name, c.run, held, maxRows, laneRows)
 	return records, c.dialect.hint(err, writerRole)
 }
 
-// Due returns the messages whose turn has come, on a schema without inbox_fetch.
-func (c *Consumer) Due(ctx context.Context) ([]Record, error) {
-	records, err := c.read(ctx, "inbox_due", c.Name)
+// Fetch stands in for FetchLanes on an older schema. Without HasQueue it leases nothing, and also
+// returns the messages of held lanes.
+func (c *Consumer) Fetch(ctx context.Context, held string, maxRows int) (records []Record, err error) {
+	if c.HasQueue {
+		records, err = c.read(ctx, "inbox_fetch", c.Name, c.run, held, maxRows)
+	} else if maxRows > 0 {
+		records, err = c.read(ctx, "inbox_due", c.Name)
+	}
 	return records, c.dialect.hint(err, writerRole)
 }
 
-func (c *Consumer) read(ctx context.Context, function string, args ...any) ([]Record, error) {
-	ctx, cancel := context.WithTimeout(ctx, maintenanceTimeout)
-	defer cancel()
-	var records []Record
-	add := func(rows Rows) error {
+func (c *Consumer) read(ctx context.Context, function string, args ...any) (records []Record, err error) {
+	err = c.callAlone(ctx, ForRenewal, function, args, func(rows Rows) error {
 		records = append(records, Record{})
 		return records[len(records)-1].scan(rows)
-	}
-	s := c.dialect.statement(function, args...)
-	var err error
-	if c.driver.Fetch != nil && function == "inbox_fetch" {
-		err = c.driver.Fetch(ctx, s, add)
-	} else {
-		err = c.commit(ctx, ForMaintenance, func(ctx context.Context, q Query) error {
-			return q.each(ctx, s.SQL, s.Args, add)
-		})
-	}
+	})
 	return records, err
 }
 

@@ -3,10 +3,9 @@ package store
 import (
 	"context"
 	"database/sql"
-	"database/sql/driver"
 )
 
-// SQLBeginner is a *sql.DB or a *sql.Conn.
+// SQLBeginner is a [SQLPool], a *sql.DB or a *sql.Conn.
 type SQLBeginner interface {
 	BeginTx(ctx context.Context, options *sql.TxOptions) (*sql.Tx, error)
 }
@@ -15,8 +14,10 @@ type SQLBeginner interface {
 // transaction in the background, and the connection cannot safely be used or discarded meanwhile.
 type SQLTx struct {
 	*sql.Tx
-	// Conn is nil unless the transaction has borrowed it from a *sql.DB.
+	// Conn is nil unless the transaction has borrowed it from a [SQLPool].
 	Conn   *sql.Conn
+	pool   SQLPool
+	use    Use
 	cancel context.CancelFunc
 	// cancelled means that database/sql or the driver disposes of the connection.
 	cancelled bool
@@ -25,26 +26,26 @@ type SQLTx struct {
 // BeginSQL starts a READ COMMITTED transaction.
 func BeginSQL(ctx context.Context, db SQLBeginner, use Use) (*SQLTx, error) {
 	tries := 1
-	if pool, ok := db.(*sql.DB); ok && use == ForProbe {
+	if pool, ok := db.(SQLPool); ok && use == ForProbe {
 		// A pool opens a connection only after its idle ones have failed.
-		tries += pool.Stats().Idle
+		tries += pool.Stats().Idle + cap(pool.reserved)
 	}
 	for {
-		tx, err := beginSQL(ctx, db)
+		tx, err := beginSQL(ctx, db, use)
 		if tries--; err == nil || tries == 0 {
 			return tx, err
 		}
 	}
 }
 
-func beginSQL(ctx context.Context, db SQLBeginner) (*SQLTx, error) {
-	tx := &SQLTx{}
-	if pool, ok := db.(*sql.DB); ok {
+func beginSQL(ctx context.Context, db SQLBeginner, use Use) (*SQLTx, error) {
+	tx := &SQLTx{use: use}
+	if pool, ok := db.(SQLPool); ok {
 		var err error
-		if tx.Conn, err = pool.Conn(ctx); err != nil {
+		if tx.Conn, err = pool.take(ctx, use); err != nil {
 			return nil, err
 		}
-		db = tx.Conn
+		db, tx.pool = tx.Conn, pool
 	}
 	var lasting context.Context
 	lasting, tx.cancel = context.WithCancel(context.WithoutCancel(ctx))
@@ -60,25 +61,6 @@ func beginSQL(ctx context.Context, db SQLBeginner) (*SQLTx, error) {
 		return nil, err
 	}
 	return tx, nil
-}
-
-// EachRow runs a statement outside a transaction, and calls row for each row of its result. An error
-// closes the connection.
-func EachRow(ctx context.Context, db *sql.DB, s Statement, row func(Rows) error) error {
-	conn, err := db.Conn(ctx)
-	if err != nil {
-		return err
-	}
-	defer conn.Close()
-	if err = SQLQuery(conn).each(ctx, s.SQL, s.Args, row); err != nil {
-		discard(conn)
-	}
-	return err
-}
-
-// discard makes the pool close the connection.
-func discard(conn *sql.Conn) {
-	_ = conn.Raw(func(any) error { return driver.ErrBadConn })
 }
 
 // Within runs a step that takes no context, and cancels the transaction if ctx ends meanwhile.
@@ -108,7 +90,7 @@ func (tx *SQLTx) Release(reusable bool) {
 	if !reusable && !tx.cancelled {
 		discard(tx.Conn)
 	}
-	_ = tx.Conn.Close()
+	tx.pool.put(tx.Conn, tx.use, reusable && !tx.cancelled)
 }
 
 // Transaction returns tx for a server that keeps no state of the consumer's in the session.

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 )
 
-// Transactor runs a test's work in a transaction or a savepoint. If work fails or panics, it rolls
+// Transactor runs work in a transaction or a savepoint. If work fails or panics, it rolls
 // back. It returns work's error unchanged.
 type Transactor[Tx any] func(ctx context.Context, work func(context.Context, Tx) error) error
 

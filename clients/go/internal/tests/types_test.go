@@ -56,7 +56,7 @@ func TestTypeSurvivesARetryAndAnUnknownTypeIsDead(t *testing.T) {
 		return nil
 	})
 	b := start(t, pgxoutbox.NewInbox(admin), consumer.Config{
-		Name: unique(), InitialBackoff: time.Millisecond,
+		Name: unique(), InitialBackoff: time.Millisecond, OnUnknownType: consumer.DeadLetterUnknown,
 		OnDeadLetter: consumer.DeadLetterFunc(func(_ context.Context, letter consumer.DeadLetter) error {
 			dead <- letter
 			return nil
