@@ -101,7 +101,10 @@ func (s *session) onLost(_ context.Context, _ *kgo.Client, lost map[string][]int
 			id := partitionID{topic, number}
 			if p := s.partitions[id]; p != nil {
 				p.revoke()
-				s.release(p.unfinished.Len(), p.bytes)
+				// The client would keep a pause for the partition's next assignment.
+				s.resume(id, p)
+				s.active.add(-p.unfinished.Len(), -p.bytes)
+				s.offerRoom()
 				delete(s.partitions, id)
 			}
 		}

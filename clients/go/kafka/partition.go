@@ -17,6 +17,8 @@ type partition struct {
 	// unfinished holds, for each unfinished record in order, the position just before it.
 	unfinished list.List
 	bytes      int
+	// pausedWith is the number of unfinished records when fetching paused, or 0 while it is active.
+	pausedWith int
 	// next is the position after the last fetched record.
 	next      kgo.EpochOffset
 	committed kgo.EpochOffset

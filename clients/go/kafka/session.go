@@ -16,10 +16,8 @@ import (
 )
 
 const (
-	// Fetching waits while the unfinished records have this size.
-	maxPendingBytes = 64 << 20
-	commitInterval  = 200 * time.Millisecond
-	requestTimeout  = 5 * time.Second
+	commitInterval = 200 * time.Millisecond
+	requestTimeout = 5 * time.Second
 )
 
 type partitionID struct {
@@ -30,6 +28,7 @@ type partitionID struct {
 type session struct {
 	source.Settings
 	client     *kgo.Client
+	pauser     pauser
 	disconnect context.CancelFunc
 	// roomy is signalled when fetching may continue.
 	roomy chan struct{}
@@ -39,9 +38,11 @@ type session struct {
 	mu         sync.Mutex
 	partitions map[partitionID]*partition
 	joined     bool
-	// pending and pendingBytes are the sums of the partitions' unfinished records.
-	pending      int
-	pendingBytes int
+	// active and paused are the sums of the unfinished records in those partitions.
+	active, paused load
+	// finished counts the active partitions' records that have finished since sampledAt.
+	finished  int
+	sampledAt time.Time
 }
 
 func open(settings source.Settings, opts []kgo.Opt) (source.Session, error) {
@@ -69,6 +70,7 @@ func open(settings source.Settings, opts []kgo.Opt) (source.Session, error) {
 		disconnect()
 		return nil, fmt.Errorf("commitsend: invalid Kafka client options: %w", err)
 	}
+	s.pauser = s.client
 	return s, nil
 }
 
@@ -109,43 +111,6 @@ func (s *session) Fetch(ctx context.Context) {
 	}
 }
 
-// awaitRoom returns how many records the next poll may take, or 0 if ctx ends.
-func (s *session) awaitRoom(ctx context.Context) int {
-	for ctx.Err() == nil {
-		s.mu.Lock()
-		room := s.room()
-		s.mu.Unlock()
-		if room > 0 {
-			return room
-		}
-		select {
-		case <-s.roomy:
-		case <-ctx.Done():
-		}
-	}
-	return 0
-}
-
-// room is 0 until a poll is worthwhile.
-func (s *session) room() int {
-	room := s.MaxPending - s.pending
-	if room <= s.MaxPending/8 || s.pendingBytes >= maxPendingBytes {
-		return 0
-	}
-	return room
-}
-
-func (s *session) release(records, bytes int) {
-	s.pending -= records
-	s.pendingBytes -= bytes
-	if s.room() > 0 {
-		select {
-		case s.roomy <- struct{}{}:
-		default:
-		}
-	}
-}
-
 // receive submits a poll's records together, so that a batch handler finds them all.
 func (s *session) receive(fetches kgo.Fetches) {
 	deliveries := make([]source.Delivery, 0, fetches.NumRecords())
@@ -175,8 +140,7 @@ func (s *session) track(deliveries []source.Delivery, fetched kgo.FetchTopicPart
 		}
 		size := sizeOf(record)
 		entry := p.add(record, size)
-		s.pending++
-		s.pendingBytes += size
+		s.loadOf(p).add(1, size)
 		delivery := toDelivery(record, s.IDHeader)
 		delivery.Owned = p.owned
 		delivery.Done = func() {
@@ -184,7 +148,7 @@ func (s *session) track(deliveries []source.Delivery, fetched kgo.FetchTopicPart
 			defer s.mu.Unlock()
 			if p.owned.Err() == nil {
 				p.finish(entry, size)
-				s.release(1, size)
+				s.release(id, p, size)
 			}
 		}
 		deliveries = append(deliveries, delivery)
