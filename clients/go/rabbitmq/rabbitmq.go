@@ -37,7 +37,7 @@ type config struct {
 type Option func(*config)
 
 // WithPrefetch limits the unacknowledged messages that the consumer holds. The default is 256, or
-// the consumer's MaxPending if that is less.
+// twice the consumer's Workers if that is more, and at most its MaxPending.
 func WithPrefetch(messages int) Option {
 	return func(c *config) { c.prefetch = &messages }
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"math"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -96,7 +97,7 @@ func (s *session) subscribe(server string) (_ *subscription, err error) {
 		return nil, err
 	}
 	sub.closed = sub.channel.NotifyClose(make(chan *amqp.Error, 1))
-	prefetch := min(defaultPrefetch, s.MaxPending)
+	prefetch := min(max(defaultPrefetch, 2*s.Workers), s.MaxPending, math.MaxUint16)
 	if s.prefetch != nil {
 		prefetch = *s.prefetch
 	}
