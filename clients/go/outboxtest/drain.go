@@ -1,6 +1,7 @@
 package outboxtest
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -20,8 +21,11 @@ var (
 	errCrash = errors.New("simulated crash")
 )
 
-type subscriber[Tx any] struct {
-	handler   consumer.BatchHandler[Tx]
+// attempt calls a handler once. If that succeeds, it returns crash, and commits only if that is nil.
+type attempt func(ctx context.Context, messages []consumer.Message, crash error) error
+
+type subscriber struct {
+	attempt   attempt
 	batchSize int
 	topics    []string
 	outcomes  outcomes
@@ -90,7 +94,7 @@ func (o *Outbox[Tx]) drain(ctx context.Context, twice bool) (deliveries int, err
 }
 
 // batchFor returns the subscriber's next messages, or none if it does not need the first one.
-func (o *Outbox[Tx]) batchFor(s *subscriber[Tx], due []store.Stored) (batch []store.Stored) {
+func (o *Outbox[Tx]) batchFor(s *subscriber, due []store.Stored) (batch []store.Stored) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, m := range due {
@@ -105,7 +109,7 @@ func (o *Outbox[Tx]) batchFor(s *subscriber[Tx], due []store.Stored) (batch []st
 	return batch
 }
 
-func (o *Outbox[Tx]) deliver(ctx context.Context, s *subscriber[Tx], batch []store.Stored, twice bool) error {
+func (o *Outbox[Tx]) deliver(ctx context.Context, s *subscriber, batch []store.Stored, twice bool) error {
 	delivered, used := false, 1
 	// A panic uses the attempt too.
 	defer func() {
@@ -117,19 +121,14 @@ func (o *Outbox[Tx]) deliver(ctx context.Context, s *subscriber[Tx], batch []sto
 			s.outcomes[m.ID] = outcome
 		}
 	}()
-	run := func(result error) error {
+	run := func(crash error) error {
 		messages := make([]consumer.Message, len(batch))
 		o.mu.Lock()
 		for i, m := range batch {
 			messages[i] = received(m, s.outcomes[m.ID].attempts+1)
 		}
 		o.mu.Unlock()
-		return o.transact(ctx, func(ctx context.Context, tx Tx) error {
-			if err := s.handler(ctx, tx, messages); err != nil {
-				return err
-			}
-			return result
-		})
+		return s.attempt(ctx, messages, crash)
 	}
 	err := errCrash
 	if twice {
@@ -142,6 +141,14 @@ func (o *Outbox[Tx]) deliver(ctx context.Context, s *subscriber[Tx], batch []sto
 		used = 0
 	}
 	return err
+}
+
+func (o *Outbox[Tx]) inTransaction(handler consumer.BatchHandler[Tx]) attempt {
+	return func(ctx context.Context, messages []consumer.Message, crash error) error {
+		return o.transact(ctx, func(ctx context.Context, tx Tx) error {
+			return cmp.Or(handler(ctx, tx, messages), crash)
+		})
+	}
 }
 
 func (o *Outbox[Tx]) transact(ctx context.Context, work func(context.Context, Tx) error) error {

@@ -19,6 +19,8 @@ import (
 	"commitsend/internal/tracehook"
 )
 
+const maxBatch = 256
+
 // Outbox sees the messages that are enqueued after its start. Tx is the transaction type that its
 // handlers receive. A method without an error result fails the test instead, or panics if the
 // outbox is that of [FakeAll].
@@ -30,7 +32,7 @@ type Outbox[Tx any] struct {
 	// draining is held throughout a drain, and mu never while a handler runs.
 	draining, mu sync.Mutex
 	start        commitsend.Mark
-	subscribers  []*subscriber[Tx]
+	subscribers  []*subscriber
 	// advanced is how far the test's clock is ahead of the store's.
 	advanced time.Duration
 	// advancedAt is what advanced was when each message was first read.
@@ -59,23 +61,27 @@ func (o *Outbox[Tx]) Context(parent context.Context) context.Context {
 // Subscribe makes [Outbox.Drain] pass the messages of these topics to handler. Each subscriber
 // receives every message of its topics.
 func (o *Outbox[Tx]) Subscribe(handler consumer.Handler[Tx], topics ...string) {
-	o.subscribe(1, topics, func(ctx context.Context, tx Tx, messages []consumer.Message) error {
-		return handler(tracehook.Extract(ctx, messages[0].Headers), tx, messages[0])
-	})
+	o.subscribe(1, topics, o.inTransaction(asBatch(handler)))
 }
 
 // SubscribeBatch is like [Outbox.Subscribe], but handler receives up to 256 due messages at once.
 func (o *Outbox[Tx]) SubscribeBatch(handler consumer.BatchHandler[Tx], topics ...string) {
-	o.subscribe(256, topics, handler)
+	o.subscribe(maxBatch, topics, o.inTransaction(handler))
 }
 
-func (o *Outbox[Tx]) subscribe(batchSize int, topics []string, handler consumer.BatchHandler[Tx]) {
+func (o *Outbox[Tx]) subscribe(batchSize int, topics []string, run attempt) {
 	if len(topics) == 0 {
 		o.check(errors.New("commitsend: the subscriber has no topic. Hint: pass topics after the handler"))
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.subscribers = append(o.subscribers, &subscriber[Tx]{handler, batchSize, slices.Clone(topics), outcomes{}})
+	o.subscribers = append(o.subscribers, &subscriber{run, batchSize, slices.Clone(topics), outcomes{}})
+}
+
+func asBatch[Tx any](handler consumer.Handler[Tx]) consumer.BatchHandler[Tx] {
+	return func(ctx context.Context, tx Tx, messages []consumer.Message) error {
+		return handler(tracehook.Extract(ctx, messages[0].Headers), tx, messages[0])
+	}
 }
 
 // Enqueued returns the messages so far, oldest first, including those that were delivered.

@@ -88,3 +88,14 @@ func TestRunHandlerBuildsTheConsumersMessage(t *testing.T) {
 		t.Errorf("got %v for a message without a payload", err)
 	}
 }
+
+func TestRunHandlerTakesAHandlerWithoutATransaction(t *testing.T) {
+	handler := func(ctx context.Context, d *consumer.Delivery[string], _ consumer.Message) error {
+		return d.Transaction(ctx, func(_ context.Context, tx string) error { return errors.New(tx) })
+	}
+	message := commitsend.Message{Topic: "orders", Payload: 1}
+	err := outboxtest.RunHandler(t.Context(), handler, outboxtest.NewDelivery("tx"), message)
+	if err == nil || err.Error() != "tx" {
+		t.Errorf("got %v, want the transaction's error", err)
+	}
+}

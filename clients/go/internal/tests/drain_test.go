@@ -17,8 +17,8 @@ import (
 func runScenarios[Tx any](t *testing.T, name string, start func(testing.TB) rig[Tx]) {
 	for scenario, run := range map[string]func(*testing.T, rig[Tx]){
 		"order": drainOrder[Tx], "failure": drainFailure[Tx], "twice": drainTwice[Tx],
-		"postponement": drainPostponement[Tx],
-		"delays":       drainDelays[Tx], "timers": drainTimers[Tx], "reset": drainReset[Tx],
+		"postponement": drainPostponement[Tx], "without a transaction": drainWithoutTransaction[Tx],
+		"delays": drainDelays[Tx], "timers": drainTimers[Tx], "reset": drainReset[Tx],
 	} {
 		t.Run(name+"/"+scenario, func(t *testing.T) { run(t, start(t)) })
 	}
@@ -139,6 +139,24 @@ func drainTwice[Tx any](t *testing.T, r rig[Tx]) {
 	}, "orders")
 	r.send(placed(1))
 	equal(t, []int{must(r.DrainTwice(ctx)), calls, r.notes(), len(r.Enqueued())}, []int{1, 2, 1, 2})
+}
+
+func drainWithoutTransaction[Tx any](t *testing.T, r rig[Tx]) {
+	failure, calls := errors.New("failure"), 0
+	r.SubscribeWithoutTransaction(func(ctx context.Context, d *consumer.Delivery[Tx], m consumer.Message) error {
+		calls++
+		// The transaction's result counts, although the handler ignores it.
+		d.Transaction(ctx, func(ctx context.Context, tx Tx) error {
+			if write(r.bind(ctx, tx), 1); m.Attempt == 1 {
+				return failure
+			}
+			return nil
+		})
+		return nil
+	}, "orders")
+	r.send(placed(1))
+	equal(t, second(r.Drain(ctx)), failure)
+	equal(t, []int{must(r.DrainTwice(ctx)), calls, r.notes(), len(r.Enqueued())}, []int{1, 3, 1, 2})
 }
 
 func drainDelays[Tx any](t *testing.T, r rig[Tx]) {
