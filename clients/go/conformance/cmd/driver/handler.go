@@ -3,14 +3,17 @@ package main
 import (
 	"context"
 	"database/sql"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"commitsend/consumer"
 )
@@ -24,7 +27,18 @@ type transaction struct {
 	placeholder string
 }
 
-func onPostgres(tx pgx.Tx) transaction {
+// pgxSession and sqlSession are a transaction or a pool.
+type pgxSession interface {
+	QueryRow(context.Context, string, ...any) pgx.Row
+	Exec(context.Context, string, ...any) (pgconn.CommandTag, error)
+}
+
+type sqlSession interface {
+	QueryRowContext(context.Context, string, ...any) *sql.Row
+	ExecContext(context.Context, string, ...any) (sql.Result, error)
+}
+
+func onPostgres[Session pgxSession](tx Session) transaction {
 	const apply = "select apply($1::uuid, $2::text, $3::bytea, $4::bytea, $5::int, $6::boolean, $7::text)"
 	return transaction{
 		apply: func(ctx context.Context, args ...any) (result string, err error) {
@@ -39,7 +53,7 @@ func onPostgres(tx pgx.Tx) transaction {
 	}
 }
 
-func onMySQL(tx *sql.Tx) transaction {
+func onMySQL[Session sqlSession](tx Session) transaction {
 	return transaction{
 		apply: func(ctx context.Context, args ...any) (result string, err error) {
 			err = tx.QueryRowContext(ctx, "select apply(?, ?, ?, ?, ?, ?, ?)", args...).Scan(&result)
@@ -53,13 +67,45 @@ func onMySQL(tx *sql.Tx) transaction {
 	}
 }
 
-func handle(ctx context.Context, tx transaction, m consumer.Message) error {
+// prepare prints the message's lines, and does the steps in its payload.
+func prepare(ctx context.Context, m consumer.Message) (err error) {
+	fmt.Printf("type %s %s\nhandler %[1]s\n", m.ID, m.Type())
+	defer fmt.Println("end", m.ID)
+	var steps struct {
+		SleepMillis float64 `json:"sleep_ms"`
+		WaitFor     string  `json:"wait_for"`
+	}
+	// Any other payload has no steps.
+	_ = json.Unmarshal(m.Payload, &steps)
+	if steps.SleepMillis > 0 {
+		err = sleep(ctx, time.Duration(steps.SleepMillis*float64(time.Millisecond)))
+	}
+	for err == nil && steps.WaitFor != "" {
+		if _, missing := os.Stat(steps.WaitFor); missing == nil {
+			break
+		}
+		err = sleep(ctx, 20*time.Millisecond)
+	}
+	if err != nil {
+		fmt.Println("cancelled", m.ID)
+	}
+	return err
+}
+
+func sleep(ctx context.Context, duration time.Duration) error {
+	select {
+	case <-time.After(duration):
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+func apply(ctx context.Context, tx transaction, m consumer.Message) error {
 	var header any
 	if value, ok := m.Headers["x"]; ok {
 		header = strings.ReplaceAll(value, "\x00", "")
 	}
-	fmt.Println("handler", m.ID)
-	fmt.Println("type", m.ID, m.Type())
 	result, err := tx.apply(ctx,
 		m.ID, m.Topic, m.Key, append([]byte{}, m.Payload...), m.Attempt, m.Tombstone, header)
 	if err != nil {
@@ -73,11 +119,11 @@ func handle(ctx context.Context, tx transaction, m consumer.Message) error {
 	case "unavailable":
 		return consumer.Unavailable(errors.New("the scenario asked for an outage"))
 	case "retry-after":
-		delay, err := time.ParseDuration(statements + "ms")
+		millis, err := strconv.ParseFloat(statements, 64)
 		if err != nil {
 			return err
 		}
-		return consumer.RetryAfter(delay, nil)
+		return consumer.RetryAfter(time.Duration(millis*float64(time.Millisecond)), nil)
 	case "swallow":
 		_ = tx.exec(ctx, "select 1/0")
 	case "mistake":

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/go-sql-driver/mysql"
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"go.opentelemetry.io/otel"
@@ -53,7 +54,15 @@ func run(ctx context.Context) error {
 			return err
 		}
 		defer pool.Close()
-		return consume(ctx, pgxoutbox.NewInbox(pool), onPostgres)
+		config := pool.Config()
+		// The consumer adapts only its own pool to a pooler.
+		config.MaxConns, config.ConnConfig.DefaultQueryExecMode = 2, pgx.QueryExecModeExec
+		second, err := pgxpool.NewWithConfig(ctx, config)
+		if err != nil {
+			return err
+		}
+		defer second.Close()
+		return consume(ctx, pgxoutbox.NewInbox(pool), onPostgres, onPostgres(second))
 	}
 	config := mysql.NewConfig()
 	config.Net, config.Addr, config.DBName = "tcp", address.Host, strings.TrimPrefix(address.Path, "/")
@@ -64,50 +73,112 @@ func run(ctx context.Context) error {
 		return err
 	}
 	defer db.Close()
-	return consume(ctx, mysqloutbox.NewInbox(db), onMySQL)
+	second, err := sql.Open("mysql", config.FormatDSN())
+	if err != nil {
+		return err
+	}
+	defer second.Close()
+	second.SetMaxOpenConns(2)
+	return consume(ctx, mysqloutbox.NewInbox(db), onMySQL, onMySQL(second))
 }
 
-func consume[Tx any](ctx context.Context, inbox *consumer.Inbox[Tx], adapt func(Tx) transaction) error {
+func consume[Tx any](
+	ctx context.Context, inbox *consumer.Inbox[Tx], adapt func(Tx) transaction, autocommit transaction,
+) error {
 	source, err := newSource(os.Getenv("BROKER_URL"), os.Getenv("SOURCE"))
 	if err != nil {
 		return err
 	}
+	config, kind := newConfig(), os.Getenv("TRANSACTION")
+	go printHealth(config.Health)
+	finish := each(apply)
+	begin := each(func(ctx context.Context, tx transaction, m consumer.Message) error {
+		if err := prepare(ctx, m); err != nil || kind == "closing" {
+			return err
+		}
+		return apply(ctx, tx, m)
+	})
+	inside := func(ctx context.Context, tx Tx, messages []consumer.Message) error {
+		return begin(ctx, adapt(tx), messages)
+	}
+	outside := func(ctx context.Context, d *consumer.Delivery[Tx], messages []consumer.Message) error {
+		if err := begin(ctx, autocommit, messages); err != nil || kind == "none" {
+			return err
+		}
+		return d.Transaction(ctx, func(ctx context.Context, tx Tx) error {
+			return finish(ctx, adapt(tx), messages)
+		})
+	}
+	switch without := kind == "closing" || kind == "none"; {
+	case without && config.BatchSize > 0:
+		return consumer.RunBatchWithoutTransaction(ctx, inbox, source, config, batch(outside))
+	case without:
+		return consumer.RunWithoutTransaction(ctx, inbox, source, config, single(outside))
+	case config.BatchSize > 0:
+		return consumer.RunBatch(ctx, inbox, source, config, batch(inside))
+	}
+	return consumer.Run(ctx, inbox, source, config, single(inside))
+}
+
+func newConfig() consumer.Config {
 	backoff := time.Duration(number("BACKOFF_MS")) * time.Millisecond
-	config := consumer.Config{
-		Name:           os.Getenv("CONSUMER"),
-		IDHeader:       os.Getenv("ID_HEADER"),
-		Instance:       os.Getenv("INSTANCE"),
-		OnDead:         consumer.OnDead(os.Getenv("ON_DEAD")),
-		Workers:        number("WORKERS"),
-		BatchSize:      number("BATCH_SIZE"),
-		MaxAttempts:    number("MAX_ATTEMPTS"),
-		MaxPending:     number("MAX_PENDING"),
-		InitialBackoff: backoff,
-		MaxBackoff:     backoff,
-		HandlerTimeout: time.Duration(number("HANDLER_TIMEOUT_MS")) * time.Millisecond,
-		ReportInterval: 200 * time.Millisecond,
-		Health:         new(consumer.Health),
+	return consumer.Config{
+		Name:            os.Getenv("CONSUMER"),
+		IDHeader:        os.Getenv("ID_HEADER"),
+		Instance:        os.Getenv("INSTANCE"),
+		OnDead:          consumer.OnDead(os.Getenv("ON_DEAD")),
+		Workers:         number("WORKERS"),
+		BatchSize:       number("BATCH_SIZE"),
+		MaxAttempts:     number("MAX_ATTEMPTS"),
+		MaxPending:      number("MAX_PENDING"),
+		InitialBackoff:  backoff,
+		MaxBackoff:      backoff,
+		HandlerTimeout:  time.Duration(number("HANDLER_TIMEOUT_MS")) * time.Millisecond,
+		ShutdownTimeout: time.Duration(number("SHUTDOWN_TIMEOUT_MS")) * time.Millisecond,
+		Connections:     number("CONNECTIONS"),
+		OnUnknownType:   consumer.OnUnknownType(os.Getenv("ON_UNKNOWN_TYPE")),
+		ReportInterval:  200 * time.Millisecond,
+		Health:          new(consumer.Health),
 		OnDeadLetter: consumer.DeadLetterFunc(func(_ context.Context, letter consumer.DeadLetter) error {
 			_, err := fmt.Println("dead", letter.Message.ID, letter.Attempts)
 			return err
 		}),
 	}
-	go printHealth(config.Health)
-	if config.BatchSize == 0 {
-		return consumer.Run(ctx, inbox, source, config, func(ctx context.Context, tx Tx, m consumer.Message) error {
-			return handle(ctx, adapt(tx), m)
-		})
+}
+
+// each returns a handler that takes the steps for each message of a type in TYPES.
+func each(steps consumer.Handler[transaction]) consumer.BatchHandler[transaction] {
+	if types := os.Getenv("TYPES"); types != "" {
+		var table consumer.Handlers[transaction]
+		known := steps
+		for name := range strings.SplitSeq(types, ",") {
+			consumer.On(&table, name, func(ctx context.Context, tx transaction, _ []byte, m consumer.Message) error {
+				return known(ctx, tx, m)
+			})
+		}
+		steps = table.Handle
 	}
-	return consumer.RunBatch(ctx, inbox, source, config,
-		func(ctx context.Context, tx Tx, messages []consumer.Message) error {
-			fmt.Println("batch", len(messages))
-			for _, m := range messages {
-				if err := handle(ctx, adapt(tx), m); err != nil {
-					return err
-				}
+	return func(ctx context.Context, tx transaction, messages []consumer.Message) error {
+		for _, m := range messages {
+			if err := steps(ctx, tx, m); err != nil {
+				return err
 			}
-			return nil
-		})
+		}
+		return nil
+	}
+}
+
+func single[Tx any](handler consumer.BatchHandler[Tx]) consumer.Handler[Tx] {
+	return func(ctx context.Context, tx Tx, m consumer.Message) error {
+		return handler(ctx, tx, []consumer.Message{m})
+	}
+}
+
+func batch[Tx any](handler consumer.BatchHandler[Tx]) consumer.BatchHandler[Tx] {
+	return func(ctx context.Context, tx Tx, messages []consumer.Message) error {
+		fmt.Println("batch", len(messages))
+		return handler(ctx, tx, messages)
+	}
 }
 
 // number returns 0, which selects the default, for a variable that is not set.
