@@ -6,7 +6,7 @@ import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.util.ReflectionUtils;
 
-/** What the test helpers need of this thread's Spring transaction. Does nothing without Spring. */
+/** Inspects this thread's Spring transaction. Does nothing without Spring. */
 class SpringHooks {
   static final SpringHooks INSTANCE =
       Classpath.has("org.springframework.transaction.support.TransactionSynchronization")
