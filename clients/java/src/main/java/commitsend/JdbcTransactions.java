@@ -14,6 +14,11 @@ final class JdbcTransactions implements TransactionRunner {
   }
 
   @Override
+  public DataSource monitoredPool() {
+    return dataSource;
+  }
+
+  @Override
   public <E extends Exception> void run(TransactionalWork<E> work) throws SQLException, E {
     try (Connection tx = dataSource.getConnection()) {
       runOn(tx, work);

@@ -1,6 +1,7 @@
 package commitsend;
 
 import java.sql.SQLException;
+import javax.sql.DataSource;
 
 /** Begins and ends the transactions of an {@link Inbox}. Implementations must be thread-safe. */
 public interface TransactionRunner {
@@ -10,5 +11,10 @@ public interface TransactionRunner {
   /** Returns the serializer for typed handlers. In Spring Boot, that is the application's. */
   default JsonSerializer eventSerializer() {
     return DefaultJson.INSTANCE;
+  }
+
+  /** Returns the pool whose size and use a consumer checks for its warnings, or null. */
+  default DataSource monitoredPool() {
+    return null;
   }
 }

@@ -51,6 +51,11 @@ public final class SpringTransactions implements TransactionRunner {
   }
 
   @Override
+  public DataSource monitoredPool() {
+    return dataSource;
+  }
+
+  @Override
   public JsonSerializer eventSerializer() {
     return serializer;
   }
