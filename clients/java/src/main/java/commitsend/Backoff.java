@@ -6,6 +6,9 @@ import java.util.concurrent.TimeUnit;
 
 /** Exponential backoff with jitter. */
 final class Backoff {
+  /** About 32 years, which still fits a long in nanoseconds. */
+  private static final long MILLIS_MAX = 1_000_000_000_000L;
+
   private Backoff() {}
 
   /** Doubles {@code initial} for each further failure up to {@code max}, less up to 20% jitter. */
@@ -21,6 +24,6 @@ final class Backoff {
 
   /** Unlike {@link Duration#toMillis}, this does not overflow for a duration that means forever. */
   static long millis(Duration duration) {
-    return TimeUnit.MILLISECONDS.convert(duration);
+    return Math.min(TimeUnit.MILLISECONDS.convert(duration), MILLIS_MAX);
   }
 }
