@@ -20,9 +20,14 @@ final class ConsumerDatabase {
   }
 
   final InboxFunctions functions;
+  final Pool pool;
   private final Settings settings;
   private final StopSignal stop;
-  private final AtomicBoolean unavailable = new AtomicBoolean();
+  private volatile boolean unavailable;
+
+  /** The database itself is unavailable, and not only the pool exhausted. */
+  private final AtomicBoolean inOutage = new AtomicBoolean();
+
   private volatile boolean behindPooler;
   private volatile boolean lowersIsolation;
   private volatile String warning;
@@ -31,18 +36,25 @@ final class ConsumerDatabase {
     this.settings = settings;
     this.stop = stop;
     functions = new InboxFunctions(settings);
+    pool = new Pool(settings);
   }
 
   /** Runs a transaction that may contain a handler. */
   <E extends Exception> void transact(TransactionalWork<E> work) throws SQLException, E {
     TransactionalWork<E> prepared =
         tx -> {
+          pool.endWait();
           if (behindPooler) {
             Drivers.POSTGRES_PREPARE_THRESHOLD.call(tx, 0);
           }
           work.run(tx);
         };
-    settings.inbox().transactions.run(prepared);
+    pool.beginWait();
+    try {
+      settings.inbox().transactions.run(prepared);
+    } finally {
+      pool.endWait();
+    }
   }
 
   /** Runs a transaction of the consumer's own. A connection on which it fails is not used again. */
@@ -61,6 +73,29 @@ final class ConsumerDatabase {
           }
         });
     return result.get();
+  }
+
+  /** Like {@link #query}, within the workers' share of the pool. */
+  <T> T queryWithPermit(Query<T> query) throws SQLException {
+    pool.acquirePermit();
+    try {
+      return query(query);
+    } finally {
+      pool.releasePermit();
+    }
+  }
+
+  /** Returns false if the schema lacks the query's routine, or the login may not call it. */
+  boolean canCall(Query<?> query) throws SQLException {
+    try {
+      query(query);
+      return true;
+    } catch (SQLException | RuntimeException e) {
+      if (!lacksRoutineOrPrivilege(e)) {
+        throw e;
+      }
+      return false;
+    }
   }
 
   /** Above READ COMMITTED, a fetch on PostgreSQL would conflict with the relay and the handlers. */
@@ -102,7 +137,7 @@ final class ConsumerDatabase {
   }
 
   boolean isUnavailable() {
-    return unavailable.get();
+    return unavailable;
   }
 
   /** Probes until the database works or the consumer stops. */
@@ -116,8 +151,29 @@ final class ConsumerDatabase {
   void failed(String problem, Throwable error) throws InterruptedException {
     if (isSetupError(error)) {
       stop.fail(error);
-    } else if (!stop.isSet() && !isUnavailable() && probe()) {
+    } else if (!stop.isSet() && !pool.explains(error) && !isUnavailable() && probe()) {
       settings.warn(problem, error);
+    }
+  }
+
+  /** Like {@link #failed}, within the workers' share of the pool. */
+  void failedWithPermit(String problem, Throwable error) throws InterruptedException {
+    pool.acquirePermit();
+    try {
+      failed(problem, error);
+    } finally {
+      pool.releasePermit();
+    }
+  }
+
+  /** Like {@link #probe}, within the workers' share of the pool. */
+  boolean probeWithPermit() throws InterruptedException {
+    pool.acquirePermit();
+    try {
+      // Hundreds of workers that probed in turn would outlast the outage that made them fail.
+      return (settings.transactional() || !isUnavailable()) && probe();
+    } finally {
+      pool.releasePermit();
     }
   }
 
@@ -128,13 +184,14 @@ final class ConsumerDatabase {
       // The first connection may only have been stale.
       error = check();
     }
+    unavailable = error != null;
     if (error == null) {
-      if (unavailable.compareAndSet(true, false)) {
+      if (inOutage.compareAndSet(true, false)) {
         settings.warn("the database is available again");
       }
     } else if (isSetupError(error)) {
       stop.fail(error);
-    } else if (unavailable.compareAndSet(false, true)) {
+    } else if (!pool.explains(error) && inOutage.compareAndSet(false, true)) {
       settings.metrics().add(Metrics.Count.INBOX_OUTAGES, 1);
       settings.warn("database unavailable; no retry attempts are used", error);
     }
@@ -186,13 +243,13 @@ final class ConsumerDatabase {
     }
   }
 
-  private static boolean isSetupError(Throwable error) {
+  static boolean isSetupError(Throwable error) {
     return error instanceof NoTransactionException
         || Errors.causes(error).anyMatch(UnsupportedDatabaseException.class::isInstance)
         || lacksRoutineOrPrivilege(error);
   }
 
-  static boolean lacksRoutineOrPrivilege(Throwable error) {
+  private static boolean lacksRoutineOrPrivilege(Throwable error) {
     return Errors.sqlStates(error).anyMatch(Schema::isSetupError) || MySql.isSetupError(error);
   }
 }

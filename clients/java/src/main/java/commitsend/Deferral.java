@@ -14,6 +14,11 @@ import java.time.Duration;
 record Deferral(String error, Throwable cause, Duration retry, String ticket, boolean usesAttempt) {
   static final Deferral WITHOUT_ERROR = new Deferral(null, null, null, null, true);
 
+  /** Another process may know the event type, so this one plans no fetch for the retry. */
+  boolean awaitsOtherProcess() {
+    return !usesAttempt && Errors.decision(cause) instanceof UnknownTypeException;
+  }
+
   Deferral withoutAttempt(Duration wait) {
     return new Deferral(error, cause, wait, ticket, false);
   }

@@ -59,6 +59,10 @@ public final class InboxConsumer implements AutoCloseable {
   /** Stops fetching, waits for running handlers, acknowledges their messages and disconnects. */
   @Override
   public void close() {
+    if (state.workers.isHandlerExiting()) {
+      // This must count as a crash, or the message that causes it would never be found.
+      state.stop.fail(new IllegalStateException("a handler called System.exit"));
+    }
     state.stop.set();
     try {
       reader.join();
@@ -87,9 +91,7 @@ public final class InboxConsumer implements AutoCloseable {
     } catch (InterruptedException e) {
       Thread.currentThread().interrupt();
     }
-    if (state.stop.error() != null) {
-      state.settings.error("stopped by an error", state.stop.error());
-    }
+    state.settings.logEnd(state.stop.error());
   }
 
   /** The options of a consumer. */
@@ -97,6 +99,7 @@ public final class InboxConsumer implements AutoCloseable {
     private final Source source;
     private Inbox inbox;
     private int workers = 4;
+    private Integer connections;
     private int batchSize = 256;
     private int maxAttempts = 12;
     private int maxPending = 1000;
@@ -107,6 +110,7 @@ public final class InboxConsumer implements AutoCloseable {
     private Duration shutdownTimeout = Duration.ofSeconds(10);
     private Duration retention;
     private OnDead onDead = OnDead.SKIP;
+    private OnUnknownType onUnknownType = OnUnknownType.RETRY;
     private Consumer<DeadLetter> onDeadLetter = letter -> {};
 
     /** A {@code MeterRegistry}, whose class may be absent, or null. */
@@ -133,9 +137,21 @@ public final class InboxConsumer implements AutoCloseable {
       return this;
     }
 
-    /** Sets how many handlers run concurrently, each on one connection. The default is 4. */
+    /**
+     * Sets how many handlers run concurrently, each on its own thread. A handler in a transaction
+     * also holds one connection. The default is 4.
+     */
     public Builder workers(int workers) {
       this.workers = Checks.positive("workers", workers);
+      return this;
+    }
+
+    /**
+     * Limits the connections that handlers without a transaction share. The consumer needs one
+     * more. The default is 8, or fewer with fewer workers or a small pool.
+     */
+    public Builder connections(int connections) {
+      this.connections = Checks.positive("connections", connections);
       return this;
     }
 
@@ -194,6 +210,12 @@ public final class InboxConsumer implements AutoCloseable {
       return this;
     }
 
+    /** Sets what happens to a message whose event type has no handler. The default is to retry. */
+    public Builder onUnknownType(OnUnknownType onUnknownType) {
+      this.onUnknownType = Objects.requireNonNull(onUnknownType, "onUnknownType");
+      return this;
+    }
+
     /** Sets a callback that a worker runs after it stored a dead letter. Its errors are logged. */
     public Builder onDeadLetter(Consumer<DeadLetter> callback) {
       onDeadLetter = Objects.requireNonNull(callback, "onDeadLetter");
@@ -217,7 +239,7 @@ public final class InboxConsumer implements AutoCloseable {
       return reportInterval(interval);
     }
 
-    /** Sets how long a shutdown waits for running handlers. The default is 10 s. */
+    /** Sets how long a shutdown waits before it interrupts handlers. The default is 10 s. */
     public Builder shutdownTimeout(Duration timeout) {
       shutdownTimeout = Checks.notNegative("shutdownTimeout", timeout);
       return this;
@@ -253,14 +275,28 @@ public final class InboxConsumer implements AutoCloseable {
     /** Starts the consumer in the background. The caller must close it. */
     public InboxConsumer start(MessageHandler handler) {
       Objects.requireNonNull(handler, "handler");
-      return start((messages, tx) -> handler.handle(messages.get(0), tx), 1);
+      return start((messages, tx) -> handler.handle(messages.get(0), tx), null, 1);
     }
 
     /**
      * Like {@link #start(MessageHandler)}, with up to {@link #batchSize} messages for each call.
      */
     public InboxConsumer startBatch(BatchHandler handler) {
-      return start(Objects.requireNonNull(handler, "handler"), batchSize);
+      return start(Objects.requireNonNull(handler, "handler"), null, batchSize);
+    }
+
+    /**
+     * Like {@link #start(MessageHandler)}, for a handler that waits for other services. It holds no
+     * connection, so {@link #workers} may be in the hundreds.
+     */
+    public InboxConsumer startWithoutTransaction(DeliveryHandler handler) {
+      Objects.requireNonNull(handler, "handler");
+      return start(null, (messages, delivery) -> handler.handle(messages.get(0), delivery), 1);
+    }
+
+    /** Like {@link #startBatch}, for a handler without a transaction. */
+    public InboxConsumer startBatchWithoutTransaction(BatchDeliveryHandler handler) {
+      return start(null, Objects.requireNonNull(handler, "handler"), batchSize);
     }
 
     /**
@@ -277,13 +313,27 @@ public final class InboxConsumer implements AutoCloseable {
       runUntilShutdown(startBatch(handler));
     }
 
-    private InboxConsumer start(BatchHandler handler, int messagesPerCall) {
+    /** Like {@link #run}, for a handler without a transaction. */
+    public void runWithoutTransaction(DeliveryHandler handler) throws InterruptedException {
+      runUntilShutdown(startWithoutTransaction(handler));
+    }
+
+    /** Like {@link #runBatch}, for a handler without a transaction. */
+    public void runBatchWithoutTransaction(BatchDeliveryHandler handler)
+        throws InterruptedException {
+      runUntilShutdown(startBatchWithoutTransaction(handler));
+    }
+
+    private InboxConsumer start(
+        BatchHandler handler, BatchDeliveryHandler deliveryHandler, int messagesPerCall) {
       source.checkConsumer(inbox.consumer);
       var settings =
           new Settings(
               inbox,
               handler,
+              deliveryHandler,
               workers,
+              connections,
               messagesPerCall,
               maxAttempts,
               maxPending,
@@ -294,12 +344,14 @@ public final class InboxConsumer implements AutoCloseable {
               shutdownTimeout,
               retention,
               onDead,
+              onUnknownType,
               onDeadLetter,
               instance != null ? instance : hostName(),
               idHeader,
               serializer != null ? serializer : DefaultJson.INSTANCE,
               serializer != null ? serializer : inbox.transactions.eventSerializer(),
-              Metrics.of(inbox.consumer, meterRegistry));
+              Metrics.of(inbox.consumer, meterRegistry),
+              new Log());
       var consumer = new InboxConsumer(settings, source);
       consumer.start(source);
       return consumer;

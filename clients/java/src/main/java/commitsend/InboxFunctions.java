@@ -27,6 +27,9 @@ final class InboxFunctions {
   /** MySQL adds a prefix, and cuts at 4,096 bytes even inside a character. */
   private static final int ERROR_BYTES_MAX = 3900;
 
+  /** From this size on, MySQL claims a batch faster with the procedure for recorded ones. */
+  private static final int MYSQL_SET_MIN = 4;
+
   private static final String ENDED = "the handler ended its transaction";
 
   /** One verdict for each message, and the ticket of the transaction. */
@@ -57,6 +60,11 @@ final class InboxFunctions {
   private static final Function IDENTIFY = Function.of("inbox_identify", "text uuid bigint");
   private static final Function START = Function.of("inbox_start", "text text uuid boolean");
   private static final Function CLAIM = Function.of("inbox_claim", "text text int boolean bigint");
+  private static final Function RECORD = Function.of("inbox_record", "text text uuid int boolean");
+  private static final Function CLAIM_RECORDED =
+      Function.of("inbox_claim_recorded", "text text int bigint");
+  private static final Function PEEK = Function.of("inbox_peek", "text text int boolean");
+  private static final Function DRAINING = Function.of("inbox_draining", "text text");
 
   /** On PostgreSQL, the handler may have set a role that cannot call the function. */
   private static final Function VERIFY =
@@ -77,15 +85,21 @@ final class InboxFunctions {
           "text text text int bigint bytea bytea text text::jsonb bytea bigint int text bigint"
               + " text int boolean boolean");
   private static final Function FETCH = Function.of("inbox_fetch", "text uuid text int");
-  private static final Function FETCH_AND_COMMIT = FETCH.andCommit();
+  private static final Function FETCH_LANES =
+      Function.of("inbox_fetch_lanes", "text uuid text int int");
   private static final Function DUE = Function.of("inbox_due", "text");
   private static final Function HEARTBEAT = Function.of("inbox_heartbeat", "text text text bigint");
+  private static final Function RUN_HEARTBEAT =
+      Function.of("inbox_run_heartbeat", "text text uuid text bigint bigint");
   private static final Function REPORT =
       Function.of("report_consumer", "text text::timestamptz bigint text");
   private static final Function PRUNE = Function.of("prune_inbox", "text text::interval int");
 
   /** The schema has {@code inbox_fetch} and {@code inbox_requeue}, and the login may call them. */
   volatile boolean hasQueue;
+
+  /** The same for {@code inbox_fetch_lanes} and the functions that came with it. */
+  volatile boolean hasRuns;
 
   private final Settings settings;
   private final String consumer;
@@ -101,18 +115,39 @@ final class InboxFunctions {
     return value(tx, CHECK, consumer);
   }
 
-  UUID identify(Connection tx, UUID id, long timestamp) throws SQLException {
-    return Ids.parse(value(tx, IDENTIFY, consumer, id, timestamp));
+  /** Records an attempt and returns nothing, or returns each job's limit if one is stricter. */
+  int[] record(Connection tx, List<Job> jobs) throws SQLException {
+    Job first = jobs.get(0);
+    String references = references(tx, jobs);
+    String limits =
+        hasRuns
+            ? value(tx, RECORD, consumer, references, run, first.suspectLimit, first.alone)
+            : call(tx, START, rows -> "", consumer, references, run, first.alone);
+    return limits.isEmpty()
+        ? new int[0]
+        : Arrays.stream(limits.split(",")).mapToInt(Integer::parseInt).toArray();
   }
 
-  void start(Connection tx, List<Job> jobs) throws SQLException {
-    call(tx, START, rows -> null, consumer, references(jobs), run, jobs.get(0).alone);
+  /** Returns the verdicts that a claim would return now. */
+  List<Verdict> peek(Connection tx, List<Job> jobs) throws SQLException {
+    Job first = jobs.get(0);
+    return Verdict.parse(
+        value(tx, PEEK, consumer, references(tx, jobs), first.attempts, first.recorded));
   }
 
-  Claim claim(Connection tx, List<Job> jobs, boolean started) throws SQLException {
+  /** Returns a digit for each job, which is 1 if its key's messages in the queue can run. */
+  String draining(Connection tx, List<Job> jobs) throws SQLException {
+    return value(tx, DRAINING, consumer, references(tx, jobs));
+  }
+
+  Claim claim(Connection tx, List<Job> jobs) throws SQLException {
     long timeout = Backoff.millis(settings.handlerTimeout());
+    Job first = jobs.get(0);
+    String references = references(tx, jobs);
     String result =
-        value(tx, CLAIM, consumer, references(jobs), jobs.get(0).attempts, started, timeout);
+        hasRuns && (first.recorded || jobs.size() >= MYSQL_SET_MIN && MySql.is(tx))
+            ? value(tx, CLAIM_RECORDED, consumer, references, first.attempts, timeout)
+            : value(tx, CLAIM, consumer, references, first.attempts, first.recorded, timeout);
     return new Claim(
         Verdict.parse(result.substring(0, jobs.size())), result.substring(jobs.size() + 1));
   }
@@ -150,7 +185,7 @@ final class InboxFunctions {
         hasQueue ? REQUEUE : DEFER,
         reader,
         consumer,
-        job.reference(consumer),
+        references(tx, List.of(job)),
         clean(message.topic, TOPIC_MAX, storable),
         message.partition,
         message.offset,
@@ -171,11 +206,20 @@ final class InboxFunctions {
 
   /** This must be the transaction's last statement. */
   List<QueueRow> fetch(Connection tx, Set<String> held, int maxRows) throws SQLException {
-    // A framework must run its own commit.
-    boolean commit = settings.inbox().transactions instanceof JdbcTransactions;
-    Function fetch = commit ? FETCH_AND_COMMIT : FETCH;
-    return call(
-        tx, fetch, InboxFunctions::readQueueRows, consumer, run, String.join("", held), maxRows);
+    return fetchWith(tx, FETCH, consumer, run, String.join("", held), maxRows);
+  }
+
+  /** Like {@link #fetch}, with a limit for each lane if the schema supports that. */
+  List<QueueRow> fetchLanes(Connection tx, Set<String> held, int maxRows, int laneRows)
+      throws SQLException {
+    return hasRuns
+        ? fetchWith(tx, FETCH_LANES, consumer, run, String.join("", held), maxRows, laneRows)
+        : fetch(tx, held, maxRows);
+  }
+
+  /** Fails unless {@link #hasRuns} may be set. */
+  List<QueueRow> probeRuns(Connection tx) throws SQLException {
+    return fetchWith(tx, FETCH_LANES, consumer, run, "", 0, 1);
   }
 
   List<QueueRow> due(Connection tx) throws SQLException {
@@ -185,7 +229,11 @@ final class InboxFunctions {
   /** Returns whether a process of the consumer crashed lately. */
   boolean heartbeat(Connection tx, String event, long lost) throws SQLException {
     Schema.Reader<Boolean> careful = row -> row.next() && row.getBoolean(1);
-    return call(tx, HEARTBEAT, careful, consumer, settings.instance(), event, lost);
+    long interval = Math.max(1, Backoff.millis(settings.reportInterval()));
+    return hasRuns
+        ? call(
+            tx, RUN_HEARTBEAT, careful, consumer, settings.instance(), run, event, lost, interval)
+        : call(tx, HEARTBEAT, careful, consumer, settings.instance(), event, lost);
   }
 
   void report(Connection tx, Instant oldest, Long waiting) throws SQLException {
@@ -198,6 +246,13 @@ final class InboxFunctions {
   long prune(Connection tx, Duration age, int limit) throws SQLException {
     Object older = MySql.is(tx) ? age.getSeconds() + age.getNano() / 1e9 : age.toString();
     return Long.parseLong(value(tx, PRUNE, consumer, older, limit));
+  }
+
+  private List<QueueRow> fetchWith(Connection tx, Function fetch, Object... values)
+      throws SQLException {
+    // A framework must run its own commit.
+    boolean commit = settings.inbox().transactions instanceof JdbcTransactions;
+    return call(tx, commit ? fetch.andCommit() : fetch, InboxFunctions::readQueueRows, values);
   }
 
   private static List<QueueRow> readQueueRows(ResultSet rows) throws SQLException {
@@ -215,8 +270,18 @@ final class InboxFunctions {
     return due;
   }
 
-  private String references(List<Job> jobs) {
-    return jobs.stream().map(job -> job.reference(consumer)).collect(Collectors.joining());
+  /** An id that is derived from a Kafka position is checked before its first use. */
+  private String references(Connection tx, List<Job> jobs) throws SQLException {
+    var references = new StringBuilder();
+    for (Job job : jobs) {
+      Envelope message = job.envelope;
+      if (message.positionTime >= 0) {
+        message.id = Ids.parse(value(tx, IDENTIFY, consumer, message.id, message.positionTime));
+        message.positionTime = -1;
+      }
+      references.append(job.reference(consumer));
+    }
+    return references.toString();
   }
 
   private String value(Connection tx, Function function, Object... values) throws SQLException {

@@ -2,12 +2,15 @@ package commitsend;
 
 import java.nio.ByteBuffer;
 import java.time.Duration;
+import java.util.concurrent.TimeUnit;
 
 /**
  * A message that this process holds. Unless noted, its fields are used only by the worker that has
  * taken it, and by the scheduler between attempts.
  */
 final class Job {
+  private static final long QUEUE_WAIT_NANOS_MAX = TimeUnit.SECONDS.toNanos(5);
+
   final Envelope envelope;
 
   /** Jobs with equal lanes run in order. A job without a key has its own lane. */
@@ -28,7 +31,7 @@ final class Job {
   private final Runnable acknowledge;
   private String reference;
 
-  /** Set by any thread when the owner is lost. The broker then delivers the message again. */
+  /** Set by any thread when the owner or the lease is lost. The message is then delivered again. */
   volatile boolean revoked;
 
   /** Guarded by the scheduler. */
@@ -41,6 +44,21 @@ final class Job {
 
   /** The largest batch that may contain the job. */
   int limit = Integer.MAX_VALUE;
+
+  /** Its {@link #limit} comes from a failed batch. */
+  boolean split;
+
+  /** At most this many messages with the same limit run at once. 0 unless it is a crash suspect. */
+  int suspectLimit;
+
+  /** An attempt was recorded, so the job's claim must end that record. */
+  boolean recorded;
+
+  /** A closing transaction's claim rejected its batch, so a lease does not show that it may run. */
+  boolean rejected;
+
+  /** The later jobs of its lane follow it to the queue. */
+  boolean movesLane;
 
   /** If set, the job's next step is {@code inbox_requeue} instead of an attempt. */
   Deferral deferral;
@@ -55,6 +73,8 @@ final class Job {
   Duration dueIn;
 
   private int pauses;
+  private int queueWaits;
+  private long queueWaitBeganNanos;
 
   /** A job from the broker. {@code acknowledge} runs on a worker and must not throw. */
   Job(Envelope envelope, Object owner, Runnable acknowledge) {
@@ -99,6 +119,35 @@ final class Job {
   /** Returns the number of the next attempt. */
   int attempt() {
     return attempts == null ? 1 : attempts + 1;
+  }
+
+  boolean hasUnstoredResult() {
+    return deferral != null || suspectedCommit != null;
+  }
+
+  /** Returns false if the job would lose its progress, or its turn to run alone. */
+  boolean mayBeGivenBack() {
+    return !(hasUnstoredResult() || split || rejected || alone);
+  }
+
+  /** Waits for its key's messages in the queue. Returns false if it has waited long enough. */
+  boolean awaitQueue() {
+    long now = System.nanoTime();
+    if (queueWaits++ == 0) {
+      queueWaitBeganNanos = now;
+    } else if (now - queueWaitBeganNanos >= QUEUE_WAIT_NANOS_MAX) {
+      return false;
+    }
+    pause = Backoff.delay(Duration.ofMillis(10), Duration.ofMillis(500), queueWaits);
+    return true;
+  }
+
+  boolean awaitsQueue() {
+    return queueWaits > 0;
+  }
+
+  boolean hasBackedOff() {
+    return pauses > 0;
   }
 
   void backOff() {

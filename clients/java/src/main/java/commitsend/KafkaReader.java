@@ -40,7 +40,7 @@ final class KafkaReader implements ConsumerRebalanceListener {
   /** The client retries without end, so only its silence shows that no broker is reachable. */
   private static final Duration SILENCE = Duration.ofSeconds(15);
 
-  /** The limit on the size of unfinished records. Each assigned partition gets an equal share. */
+  /** The limit on the size of unfinished records. */
   private static final long MAX_BYTES = 64L << 20;
 
   private final State state;
@@ -119,7 +119,7 @@ final class KafkaReader implements ConsumerRebalanceListener {
           positions.repair(client, e);
         }
       }
-      state.scheduler.drain();
+      state.workers.drain();
     } finally {
       onPartitionsRevoked(List.copyOf(partitions.keySet()));
       client.close(COMMIT_TIMEOUT);
@@ -133,7 +133,10 @@ final class KafkaReader implements ConsumerRebalanceListener {
     state.sourceAvailable();
   }
 
-  /** Does not wait for running handlers: the next owner's claim waits for their transactions. */
+  /**
+   * Does not wait for running handlers: the next owner's claim waits for their transactions, and
+   * those without one are cancelled.
+   */
   @Override
   public void onPartitionsRevoked(Collection<TopicPartition> revoked) {
     var offsets = new HashMap<TopicPartition, OffsetAndMetadata>();
@@ -206,13 +209,23 @@ final class KafkaReader implements ConsumerRebalanceListener {
     var full = new ArrayList<TopicPartition>();
     var open = new ArrayList<TopicPartition>();
     int limit = state.settings.maxPending();
-    boolean allFull = partitions.values().stream().mapToInt(Partition::size).sum() >= limit;
+    long records = partitions.values().stream().mapToLong(Partition::size).sum();
+    long bytes = partitions.values().stream().mapToLong(Partition::bytes).sum();
     partitions.forEach(
-        (name, assigned) ->
-            (allFull || assigned.isFull(limit, partitions.size()) ? full : open).add(name));
+        (name, own) -> {
+          boolean pauses =
+              exceedsShare(own.size(), records, limit)
+                  || exceedsShare(own.bytes(), bytes, MAX_BYTES);
+          (pauses ? full : open).add(name);
+        });
     client.pause(full);
     client.resume(open);
     paused = !full.isEmpty();
+  }
+
+  /** A hot key pauses only its own partition, until the buffer holds twice its limit. */
+  private boolean exceedsShare(long own, long total, long limit) {
+    return total >= 2 * limit || total >= limit && own * partitions.size() >= limit;
   }
 
   /** Returns null if the client has no such metric. */
@@ -327,8 +340,8 @@ final class KafkaReader implements ConsumerRebalanceListener {
       return unfinished.size();
     }
 
-    synchronized boolean isFull(int records, int shares) {
-      return unfinished.size() > records / shares || bytes > MAX_BYTES / shares;
+    synchronized long bytes() {
+      return bytes;
     }
   }
 }

@@ -3,6 +3,7 @@ package commitsend;
 import java.sql.SQLException;
 import java.time.Duration;
 import java.time.Instant;
+import java.util.Set;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
 import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
@@ -20,6 +21,7 @@ final class Maintenance {
   private final ScheduledThreadPoolExecutor timer;
   private final AtomicLong unreportedLoss = new AtomicLong();
   private boolean started;
+  private boolean signedOff;
 
   Maintenance(State state) {
     this.state = state;
@@ -41,7 +43,7 @@ final class Maintenance {
         return;
       }
       try {
-        queue.checkSchema();
+        checkSchema();
         if (state.stop.isSet()) {
           return;
         }
@@ -52,6 +54,8 @@ final class Maintenance {
         state.stop.pauseAfterOutage(failures);
       }
     }
+    database.pool.start();
+    state.stop.whenSet(() -> timer.execute(this::announceShutdown));
     long interval = Math.max(1, Backoff.millis(settings.reportInterval()));
     timer.scheduleWithFixedDelay(this::report, interval, interval, TimeUnit.MILLISECONDS);
     queue.start();
@@ -80,6 +84,30 @@ final class Maintenance {
     reportSoon();
   }
 
+  /** On an older schema, the consumer stops if it cannot work, and warns otherwise. */
+  private void checkSchema() throws SQLException {
+    InboxFunctions functions = database.functions;
+    functions.hasQueue = database.canCall(tx -> functions.fetch(tx, Set.of(), 0));
+    functions.hasRuns = functions.hasQueue && database.canCall(functions::probeRuns);
+    if (functions.hasQueue) {
+      database.checkIsolation();
+    }
+    if (functions.hasRuns) {
+      return;
+    }
+    String problem =
+        (functions.hasQueue ? "inbox_fetch_lanes" : "inbox_fetch")
+            + " is missing from the schema, or this login may not call it";
+    String hint = ". Hint: run outbox migrate, then restart the consumer";
+    if (!settings.transactional() || !functions.hasQueue && !state.hasBroker) {
+      state.stop.fail(new IllegalStateException(problem + hint));
+    } else if (functions.hasQueue) {
+      settings.warn(problem + ", so a restart can count against a message" + hint);
+    } else {
+      settings.warn(problem + ", so many failing keys can stall the others" + hint);
+    }
+  }
+
   private void report() {
     if (database.isUnavailable() || state.stop.isSet()) {
       return;
@@ -96,7 +124,19 @@ final class Maintenance {
     }
   }
 
+  /** The process may be killed before its handlers finish, which must not count as a crash. */
+  private void announceShutdown() {
+    if (database.functions.hasRuns && state.stop.error() == null && !signedOff) {
+      try {
+        heartbeat("stopping", false);
+      } catch (SQLException | RuntimeException e) {
+        settings.warn("cannot record the start of the shutdown", e);
+      }
+    }
+  }
+
   private void signOff() {
+    signedOff = true;
     try {
       heartbeat("stop", false);
     } catch (SQLException | RuntimeException e) {
@@ -113,7 +153,7 @@ final class Maintenance {
   private void heartbeat(String event, boolean withBacklog) throws SQLException {
     long lost = unreportedLoss.get();
     Instant oldest = state.scheduler.oldest();
-    state.worker.careful =
+    state.careful =
         database.query(
             tx -> {
               if (withBacklog) {

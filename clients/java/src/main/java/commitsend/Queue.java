@@ -12,9 +12,6 @@ import java.util.concurrent.TimeUnit;
 
 /** Fetches jobs from the consumer's queue in the database, on the maintenance thread. */
 final class Queue {
-  private static final int CAPACITY_MIN = 256;
-  private static final int CAPACITY_MAX = 4096;
-  private static final long BYTES_MAX = 64L << 20;
   private static final long SOON_MILLIS = 10;
   private static final long IDLE_MILLIS = 200;
 
@@ -27,7 +24,6 @@ final class Queue {
   private final State state;
   private final ConsumerDatabase database;
   private final ScheduledExecutorService timer;
-  private final int capacity;
   private final long origin = System.nanoTime();
 
   // The rest is guarded by this object, whose holder never takes the scheduler's lock. Times are
@@ -39,6 +35,9 @@ final class Queue {
   private boolean failed;
   private boolean closed;
 
+  /** A lane was given back, and only a fetch releases its lease. */
+  private boolean mustRelease;
+
   /** Null before the start and during a fetch. */
   private Future<?> planned;
 
@@ -48,34 +47,6 @@ final class Queue {
     this.state = state;
     this.timer = timer;
     database = state.database;
-    Settings settings = state.settings;
-    long inFlight =
-        settings.batchSize() == 1 ? 0 : (long) settings.workers() * settings.batchSize();
-    capacity = (int) Math.min(Math.max(CAPACITY_MIN, 2 * inFlight), CAPACITY_MAX);
-  }
-
-  /**
-   * Learns whether the schema has the queue's functions. A consumer without a broker needs them.
-   */
-  void checkSchema() throws SQLException {
-    try {
-      releaseAll();
-      database.checkIsolation();
-      database.functions.hasQueue = true;
-    } catch (SQLException | RuntimeException e) {
-      if (!ConsumerDatabase.lacksRoutineOrPrivilege(e)) {
-        throw e;
-      }
-      String problem = "inbox_fetch is missing from the schema, or this login may not call it";
-      String hint = ". Hint: run outbox migrate, then restart the consumer";
-      if (state.hasBroker) {
-        state.settings.warn(problem + ", so many failing keys can stall the others" + hint);
-      } else {
-        var error = new IllegalStateException(problem + hint);
-        error.addSuppressed(e);
-        state.stop.fail(error);
-      }
-    }
   }
 
   synchronized void start() {
@@ -88,13 +59,14 @@ final class Queue {
       closed = true;
     }
     if (database.functions.hasQueue) {
-      releaseAll();
+      database.query(tx -> database.functions.fetchLanes(tx, Set.of(), 0, 1));
     }
   }
 
-  /** With {@code laneEnded}, a lane has run out of jobs that could have continued. */
-  synchronized void released(List<Job> jobs, boolean laneEnded) {
-    if (laneEnded) {
+  /** With {@code fetchSoon}, the queue probably has messages that can run. */
+  synchronized void released(List<Job> jobs, boolean fetchSoon) {
+    mustRelease |= state.stop.isSet() && jobs.get(0).deferred();
+    if (fetchSoon) {
       pause = Math.min(pause, SOON_MILLIS);
     }
     for (Job job : jobs) {
@@ -102,15 +74,19 @@ final class Queue {
         backoffs.add(now() + job.dueIn.toMillis() + 1);
       }
     }
+  }
+
+  synchronized void gaveBack() {
+    mustRelease = true;
+  }
+
+  /** Brings the next fetch forward, if it has become due earlier. */
+  synchronized void replan() {
     long dueAt = dueAt();
     if (planned != null && dueAt < plannedAt && plannedAt > now()) {
       planned.cancel(false);
       plan(dueAt);
     }
-  }
-
-  private void releaseAll() throws SQLException {
-    database.query(tx -> database.functions.fetch(tx, Set.of(), 0));
   }
 
   private void plan(long at) {
@@ -123,12 +99,13 @@ final class Queue {
       if (closed) {
         return;
       }
-      // If this task began while `released` replaced it, this cancels the replacement.
+      // If this task began while `replan` replaced it, this cancels the replacement.
       planned.cancel(false);
       planned = null;
       fetchedAt = now();
       pause = RENEW_MILLIS;
       failed = true;
+      mustRelease = false;
       while (!backoffs.isEmpty() && backoffs.peek() <= fetchedAt) {
         backoffs.remove();
       }
@@ -153,12 +130,14 @@ final class Queue {
 
   private void fetch() throws SQLException {
     InboxFunctions functions = database.functions;
+    long began = System.nanoTime();
     int room = room();
     // Read before the call, because a job that finishes meanwhile leaves an outdated row.
     Set<String> held = state.scheduler.heldLanes();
     List<InboxFunctions.QueueRow> rows = List.of();
     if (functions.hasQueue) {
-      rows = database.query(tx -> functions.fetch(tx, held, room));
+      int laneRows = state.scheduler.window.laneRows();
+      rows = database.query(tx -> functions.fetchLanes(tx, held, room, laneRows));
     } else if (room > 0) {
       rows = database.query(functions::due);
     }
@@ -168,7 +147,7 @@ final class Queue {
         jobs.add(open(row));
       }
     }
-    state.scheduler.submit(jobs);
+    state.scheduler.fetched(jobs, began);
     pace(room, jobs.size());
     if (!state.hasBroker) {
       state.sourceFetched();
@@ -204,6 +183,9 @@ final class Queue {
   }
 
   private long dueAt() {
+    if (mustRelease && !failed) {
+      return fetchedAt;
+    }
     if (failed || room() == 0) {
       return fetchedAt + RENEW_MILLIS;
     }
@@ -212,15 +194,7 @@ final class Queue {
 
   /** Returns the number of rows to ask for. */
   private int room() {
-    Scheduler.Held held = state.scheduler.held();
-    if (state.stop.isSet() || held.bytes() > BYTES_MAX) {
-      return 0;
-    }
-    if (held.jobs() <= capacity / 2) {
-      return capacity - held.jobs();
-    }
-    // A few slow keys must not keep the other workers idle.
-    return held.lanes() < state.settings.workers() ? capacity / 2 : 0;
+    return state.stop.isSet() ? 0 : state.scheduler.window.room(state.scheduler.held());
   }
 
   private long now() {

@@ -133,7 +133,7 @@ final class RabbitMqReader {
           state.sourceFetched();
         }
       }
-      state.scheduler.drain();
+      state.workers.drain();
       // Closing the channel first makes the broker process the last acknowledgements.
       channel.abort();
     } finally {

@@ -13,7 +13,7 @@ public class RetryAfterException extends RuntimeException {
   /** How long the key waits. */
   private final Duration delay;
 
-  /** A negative delay counts as none. */
+  /** A negative delay counts as none, and one over 365 days as the consumer's longest backoff. */
   public RetryAfterException(Duration delay) {
     this(delay, "the handler asked to wait " + delay);
   }

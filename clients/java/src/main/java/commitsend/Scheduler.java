@@ -1,105 +1,80 @@
 package commitsend;
 
+import commitsend.Lines.Batch;
+import commitsend.Lines.Line;
+import commitsend.Window.Held;
 import java.time.Instant;
-import java.util.ArrayDeque;
-import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
-import java.util.concurrent.Executors;
 import java.util.concurrent.ScheduledExecutorService;
-import java.util.concurrent.ThreadFactory;
 import java.util.concurrent.TimeUnit;
+import java.util.function.Predicate;
 
 /**
- * Hands jobs to workers, in order for each key. A lane is either ready, paused or taken by one
- * worker, so a job that waits delays its own key and occupies no worker.
- *
- * <p>Lanes from the broker and from the database wait in two lines, which take turns. So neither
- * kind starves the other, and no batch mixes them.
+ * Hands jobs to workers, in order for each key. A job that waits delays its own key and occupies no
+ * worker. Jobs from the queue that do not start soon are given back to the other processes.
  */
 final class Scheduler {
-  private static final long TIMEOUT_CHECK_MILLIS = 100;
+  private static final long GIVE_BACK_NANOS = TimeUnit.SECONDS.toNanos(1);
+  private static final long LEASE_NANOS = TimeUnit.SECONDS.toNanos(5);
 
-  /** What the process holds of the database's queue. */
-  record Held(int lanes, int jobs, long bytes) {}
+  /** A handler without a transaction starts only under a lease that is at most this old. */
+  private static final long LEASE_FRESH_NANOS = TimeUnit.SECONDS.toNanos(4);
 
-  interface Listener {
-    /** Runs under the scheduler's lock. See {@link Queue#released}. */
-    void released(List<Job> jobs, boolean laneEnded);
-  }
-
-  private static final class Lane {
-    final Object key;
-    final ArrayDeque<Job> jobs = new ArrayDeque<>(1);
-
-    /** Its last job was applied or dead-lettered. */
-    boolean advanced;
-
-    /** Its jobs come from the queue. */
-    final boolean deferred;
-
-    Lane(Job first) {
-      key = first.lane;
-      deferred = first.deferred();
-    }
-  }
-
+  final Window window;
   private final Settings settings;
-  private final Worker worker;
   private final StopSignal stop;
-  private final Listener listener;
-  private final ThreadFactory threads;
+  private final Queue queue;
   private final ScheduledExecutorService timer;
   private final Map<Object, Lane> lanes = new HashMap<>();
-
-  /** May contain lanes that a revocation has emptied. */
-  private final ArrayDeque<Lane> brokerLine = new ArrayDeque<>();
-
-  private final ArrayDeque<Lane> queueLine = new ArrayDeque<>();
   private final Set<String> heldLanes = new HashSet<>();
+  private final Lines lines;
   private int deferredJobs;
   private long deferredBytes;
-  private volatile Held held = new Held(0, 0, 0);
-  private boolean queuesTurn;
-  private final Map<Attempt, List<Lane>> running = new HashMap<>();
-  private boolean runningAlone;
+  private volatile Held held = new Held(0, 0, 0, false);
   private boolean finishedAny;
-  private boolean drained;
 
-  Scheduler(Settings settings, Worker worker, StopSignal stop, Listener listener) {
+  /** When the last successful fetch began. */
+  private long renewedNanos = System.nanoTime();
+
+  Scheduler(Settings settings, StopSignal stop, Queue queue, ScheduledExecutorService timer) {
     this.settings = settings;
-    this.worker = worker;
     this.stop = stop;
-    this.listener = listener;
-    threads = settings.daemons("worker");
-    timer = Executors.newSingleThreadScheduledExecutor(settings.daemons("timer"));
-  }
-
-  void start() {
-    for (int i = 0; i < settings.workers(); i++) {
-      threads.newThread(() -> work(null)).start();
-    }
-    timer.scheduleWithFixedDelay(
-        this::replaceOverdueWorkers, 0, TIMEOUT_CHECK_MILLIS, TimeUnit.MILLISECONDS);
+    this.queue = queue;
+    this.timer = timer;
+    window = new Window(settings.workers(), settings.batchSize());
+    lines = new Lines(settings.batchSize());
+    stop.whenSet(this::wakeAll);
   }
 
   synchronized void submit(List<Job> jobs) {
+    long now = System.nanoTime();
     for (Job job : jobs) {
-      Lane lane = lanes.computeIfAbsent(job.lane, key -> new Lane(job));
+      Lane lane = lanes.computeIfAbsent(job.lane, key -> new Lane(job, now));
       lane.jobs.add(job);
       if (lane.jobs.size() == 1) {
-        makeReady(lane);
+        lines.add(lane);
       }
       if (job.deferred()) {
         heldLanes.add(job.queueLane());
         count(job, 1);
       }
     }
-    held = new Held(heldLanes.size(), deferredJobs, deferredBytes);
+    changed();
+  }
+
+  /** Submits the jobs of a fetch, which has also renewed the leases. */
+  synchronized void fetched(List<Job> jobs, long beganNanos) {
+    // This fetch may have come too late.
+    if (isLeaseOlderThan(LEASE_NANOS)) {
+      giveBack();
+    }
+    renewedNanos = beganNanos;
+    submit(jobs);
   }
 
   /** Takes no lock. */
@@ -115,9 +90,38 @@ final class Scheduler {
   synchronized void cancel(Object owner) {
     for (Lane lane : lanes.values()) {
       lane.jobs.forEach(job -> job.revoked |= job.owner == owner);
-      lane.jobs.removeIf(job -> job.revoked && !job.running);
+      boolean dropped = lane.jobs.removeIf(job -> job.revoked && !job.running);
+      if (dropped && lines.remove(lane) && !lane.jobs.isEmpty()) {
+        lines.add(lane);
+      }
     }
     lanes.values().removeIf(lane -> lane.jobs.isEmpty());
+    changed();
+  }
+
+  /** Drops the queue's jobs that have waited too long, and all at a shutdown or a lost lease. */
+  synchronized void giveBack() {
+    boolean lost = isLeaseOlderThan(LEASE_NANOS);
+    long now = System.nanoTime();
+    for (String key : List.copyOf(heldLanes)) {
+      Lane lane = lanes.get(key);
+      if (lost || stop.isSet()) {
+        lane.jobs.forEach(job -> job.revoked |= lost && job.running);
+        dropLast(lane, job -> !job.hasUnstoredResult());
+      } else if (now - lane.createdNanos >= GIVE_BACK_NANOS) {
+        dropLast(lane, Job::mayBeGivenBack);
+      }
+      if (lane.jobs.isEmpty()) {
+        if (lane.line != null && lines.budget(lane.line) > 0) {
+          window.reset();
+        }
+        lines.remove(lane);
+        lanes.remove(key);
+        heldLanes.remove(key);
+        queue.gaveBack();
+      }
+    }
+    changed();
   }
 
   /** Returns the time of the oldest unfinished message, or null. */
@@ -136,108 +140,32 @@ final class Scheduler {
     return progress;
   }
 
-  /** Waits for running attempts after the stop signal, and abandons them at the timeout. */
-  void drain() throws InterruptedException {
-    List<Attempt> unfinished;
-    synchronized (this) {
-      if (drained) {
-        return;
-      }
-      drained = true;
-      notifyAll();
-      long began = System.nanoTime();
-      long timeout = Backoff.millis(settings.shutdownTimeout());
-      for (long left = timeout; !running.isEmpty() && left > 0; ) {
-        wait(left);
-        left = timeout - TimeUnit.NANOSECONDS.toMillis(System.nanoTime() - began);
-      }
-      timer.shutdownNow();
-      unfinished = running.keySet().stream().filter(Attempt::abandon).toList();
-    }
-    unfinished.forEach(Attempt::terminate);
-  }
-
-  /** A worker that replaces another one first concludes the attempt that timed out. */
-  private void work(Attempt overdue) {
-    Attempt attempt = overdue;
-    try {
-      if (overdue != null) {
-        overdue.terminate();
-        worker.conclude(overdue);
-      }
-      do {
-        attempt = next(attempt);
-      } while (attempt != null && worker.process(attempt));
-    } catch (Throwable e) {
-      stop.fail(e);
-    }
-  }
-
-  private synchronized void replaceOverdueWorkers() {
-    for (Attempt attempt : running.keySet()) {
-      if (attempt.abandonIfOverdue()) {
-        threads.newThread(() -> work(attempt)).start();
-      }
-    }
-  }
-
   /** Releases {@code done}, which may be null, and waits for work. Returns null after the stop. */
-  private synchronized Attempt next(Attempt done) throws InterruptedException {
+  synchronized Batch next(Batch done, boolean handlerRan) throws InterruptedException {
     if (done != null) {
+      if (handlerRan && done.line().deferred()) {
+        window.record((System.nanoTime() - done.takenNanos()) / 1e6);
+      }
       release(done);
     }
-    while (!stop.isSet()) {
-      while (!brokerLine.isEmpty() && brokerLine.peek().jobs.isEmpty()) {
-        brokerLine.remove();
+    while (true) {
+      Line line = nextLine();
+      Batch batch =
+          line == null || lines.isExclusive(line) ? null : lines.take(line, System.nanoTime());
+      changed();
+      if (batch != null) {
+        return batch;
       }
-      boolean fromQueue = brokerLine.isEmpty() || queuesTurn && !queueLine.isEmpty();
-      ArrayDeque<Lane> ready = fromQueue ? queueLine : brokerLine;
-      if (!ready.isEmpty()
-          && !runningAlone
-          && (running.isEmpty() || !ready.peek().jobs.peek().alone)) {
-        Attempt attempt = take(ready);
-        queuesTurn = !fromQueue;
-        if (!brokerLine.isEmpty() || !queueLine.isEmpty()) {
-          notify();
-        }
-        return attempt;
+      if (stop.isSet()) {
+        return null;
       }
       wait();
     }
-    notifyAll();
-    return null;
   }
 
-  private Attempt take(ArrayDeque<Lane> ready) {
-    var jobs = new ArrayList<Job>();
-    var taken = new ArrayList<Lane>();
-    int limit = settings.batchSize();
-    while (!ready.isEmpty()) {
-      Lane lane = ready.peek();
-      int before = jobs.size();
-      for (Job job : lane.jobs) {
-        int most = Math.min(limit, job.deferral != null ? 1 : job.limit);
-        if (jobs.size() >= most) {
-          break;
-        }
-        limit = most;
-        job.running = true;
-        jobs.add(job);
-      }
-      if (jobs.size() == before) {
-        break;
-      }
-      taken.add(ready.remove());
-    }
-    runningAlone = jobs.get(0).alone;
-    Attempt attempt = worker.prepare(jobs);
-    running.put(attempt, taken);
-    return attempt;
-  }
-
-  private void release(Attempt attempt) {
-    runningAlone = false;
-    for (Job job : attempt.jobs) {
+  private void release(Batch batch) {
+    lines.release(batch);
+    for (Job job : batch.jobs()) {
       finishedAny |= job.finished;
       Lane lane = lanes.get(job.lane);
       lane.advanced = job.advanced;
@@ -246,37 +174,39 @@ final class Scheduler {
         count(job, -1);
       }
       if (job.finished && job.deferred() && !job.advanced) {
-        dropFollowers(lane.jobs);
+        // The jobs after one that waits in the database cannot run now.
+        dropLast(lane, follower -> true);
+      }
+      if (job.movesLane && !job.revoked) {
+        lane.moveToQueue();
       }
     }
-    boolean laneEnded = false;
-    for (Lane lane : running.remove(attempt)) {
+    boolean fetchSoon = false;
+    for (Lane lane : batch.lanes()) {
       Job first = lane.jobs.peek();
       if (first == null) {
         lanes.remove(lane.key);
-        laneEnded |= heldLanes.remove(lane.key) && lane.advanced;
+        fetchSoon |= heldLanes.remove(lane.key) && lane.advanced;
       } else if (first.pause == null || stop.isSet()) {
-        lineOf(lane).add(lane);
+        lines.add(lane);
       } else {
-        timer.schedule(() -> makeReady(lane), first.pause.toMillis(), TimeUnit.MILLISECONDS);
+        fetchSoon |= first.awaitsQueue();
+        timer.schedule(() -> resume(lane), first.pause.toMillis(), TimeUnit.MILLISECONDS);
       }
     }
-    boolean concernsQueue = false;
-    for (Job job : attempt.jobs) {
+    for (Job job : batch.jobs()) {
       job.running = false;
       job.pause = null;
-      concernsQueue |= job.deferred() || job.dueIn != null;
     }
-    if (concernsQueue) {
-      held = new Held(heldLanes.size(), deferredJobs, deferredBytes);
-      listener.released(attempt.jobs, laneEnded);
-    }
+    queue.released(batch.jobs(), fetchSoon);
   }
 
-  /** The jobs after one that waits in the database cannot run now. A later fetch returns them. */
-  private void dropFollowers(ArrayDeque<Job> lane) {
-    while (!lane.isEmpty() && !lane.peekLast().running) {
-      count(lane.removeLast(), -1);
+  /** Drops waiting jobs from the end of a lane. A later fetch returns them. */
+  private void dropLast(Lane lane, Predicate<Job> droppable) {
+    while (!lane.jobs.isEmpty()
+        && !lane.jobs.getLast().running
+        && droppable.test(lane.jobs.getLast())) {
+      count(lane.jobs.removeLast(), -1);
     }
   }
 
@@ -287,12 +217,35 @@ final class Scheduler {
     }
   }
 
-  private ArrayDeque<Lane> lineOf(Lane lane) {
-    return lane.deferred ? queueLine : brokerLine;
+  private synchronized void resume(Lane lane) {
+    if (!lane.jobs.isEmpty()) {
+      lines.add(lane);
+      changed();
+    }
   }
 
-  private synchronized void makeReady(Lane lane) {
-    lineOf(lane).add(lane);
-    notify();
+  private synchronized void wakeAll() {
+    notifyAll();
+  }
+
+  /** Wakes a worker if a batch can start, and lets the queue plan its next fetch. */
+  private void changed() {
+    Line line = nextLine();
+    boolean exclusive = lines.isExclusive(line);
+    if (line != null && !exclusive) {
+      notify();
+    }
+    int idle = line != null || exclusive ? 0 : settings.workers() - lines.running();
+    held = new Held(deferredJobs, deferredBytes, idle, exclusive || line == null && idle == 0);
+    queue.replan();
+  }
+
+  private Line nextLine() {
+    return stop.isSet() ? null : lines.next(!isLeaseOlderThan(LEASE_FRESH_NANOS));
+  }
+
+  /** A handler in a transaction does not depend on its lease, because its claim holds a lock. */
+  private boolean isLeaseOlderThan(long nanos) {
+    return !settings.transactional() && System.nanoTime() - renewedNanos > nanos;
   }
 }

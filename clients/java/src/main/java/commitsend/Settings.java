@@ -1,15 +1,21 @@
 package commitsend;
 
+import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.concurrent.ThreadFactory;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
 
-/** The options of a started consumer. {@code idHeader} and {@code retention} may be null. */
+/**
+ * The options of a started consumer. It has one of the two handlers. {@code connections}, {@code
+ * idHeader} and {@code retention} may be null.
+ */
 record Settings(
     Inbox inbox,
     BatchHandler handler,
+    BatchDeliveryHandler deliveryHandler,
     int workers,
+    Integer connections,
     int batchSize,
     int maxAttempts,
     int maxPending,
@@ -20,13 +26,21 @@ record Settings(
     Duration shutdownTimeout,
     Duration retention,
     OnDead onDead,
+    OnUnknownType onUnknownType,
     Consumer<DeadLetter> onDeadLetter,
     String instance,
     String idHeader,
     JsonSerializer serializer,
     JsonSerializer eventSerializer,
-    Metrics metrics) {
-  private static final System.Logger LOG = System.getLogger("commitsend");
+    Metrics metrics,
+    Log log) {
+  boolean transactional() {
+    return handler != null;
+  }
+
+  ReceivedMessage received(Job job) {
+    return received(job.envelope, job.attempt());
+  }
 
   ReceivedMessage received(Envelope envelope, int attempt) {
     return new ReceivedMessage(envelope, attempt, serializer, eventSerializer);
@@ -43,11 +57,11 @@ record Settings(
   }
 
   void info(String text) {
-    LOG.log(System.Logger.Level.INFO, line(text));
+    log.write(Level.INFO, subject() + ": " + text, null);
   }
 
   void warn(String problem) {
-    LOG.log(System.Logger.Level.WARNING, line(problem));
+    log.write(Level.WARNING, subject() + ": " + problem, null);
   }
 
   void warn(String problem, Throwable cause) {
@@ -56,10 +70,19 @@ record Settings(
 
   /** {@code cause} may be null. */
   void error(String problem, Throwable cause) {
-    LOG.log(System.Logger.Level.ERROR, line(problem), LogText.printable(cause));
+    log.write(Level.ERROR, subject() + ": " + problem, cause);
   }
 
-  private String line(String text) {
-    return LogText.oneLine("consumer \"" + inbox.consumer + "\": " + text);
+  /** {@code error} is null after a shutdown. */
+  void logEnd(Throwable error) {
+    if (error == null) {
+      log.write(Level.INFO, subject() + " stopped: a shutdown was requested", null);
+    } else {
+      log.write(Level.ERROR, subject() + " stopped by an error: " + Errors.describe(error), error);
+    }
+  }
+
+  private String subject() {
+    return "consumer \"" + inbox.consumer + "\"";
   }
 }

@@ -42,7 +42,7 @@ public abstract class Source {
   }
 
   /**
-   * Submits messages until the stop signal, then drains the scheduler and acknowledges what it
+   * Submits messages until the stop signal, then drains the workers and acknowledges what they
    * finished. Throws only errors that reconnecting cannot fix.
    */
   abstract void read(State state) throws Exception;

@@ -1,7 +1,7 @@
 package commitsend;
 
 import java.time.Instant;
-import java.util.List;
+import java.util.concurrent.Executors;
 
 /** The parts of a running consumer, and the state that its source reports. */
 final class State {
@@ -9,9 +9,12 @@ final class State {
   final boolean hasBroker;
   final StopSignal stop = new StopSignal();
   final ConsumerDatabase database;
-  final Worker worker;
   final Scheduler scheduler;
+  final WorkerThreads workers;
   private final Maintenance maintenance;
+
+  /** A process crashed lately, so each attempt is recorded first. */
+  volatile boolean careful;
 
   /** The first fetch has returned, or the source knows that it has nothing to read. */
   volatile boolean fetched;
@@ -28,16 +31,17 @@ final class State {
     this.settings = settings;
     this.hasBroker = hasBroker;
     database = new ConsumerDatabase(settings, stop);
-    worker = new Worker(settings, database);
-    scheduler = new Scheduler(settings, worker, stop, this::released);
     maintenance = new Maintenance(this);
+    var timer = Executors.newSingleThreadScheduledExecutor(settings.daemons("timer"));
+    scheduler = new Scheduler(settings, stop, maintenance.queue, timer);
+    workers = new WorkerThreads(this, timer);
   }
 
   /** Returns when the consumer has stopped. */
   void run(Source source) throws InterruptedException {
     try {
       maintenance.start();
-      scheduler.start();
+      workers.start();
       if (!stop.isSet()) {
         source.read(this);
       }
@@ -45,7 +49,7 @@ final class State {
       stop.fail(e);
     }
     try {
-      scheduler.drain();
+      workers.drain();
     } finally {
       maintenance.stop();
     }
@@ -99,9 +103,5 @@ final class State {
             + " raise the topic's retention");
     settings.metrics().add(Metrics.Count.OFFSETS_LOST, count);
     maintenance.reportLoss(count);
-  }
-
-  private void released(List<Job> jobs, boolean laneEnded) {
-    maintenance.queue.released(jobs, laneEnded);
   }
 }

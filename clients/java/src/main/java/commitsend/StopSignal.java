@@ -1,5 +1,6 @@
 package commitsend;
 
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicReference;
@@ -8,9 +9,16 @@ import java.util.concurrent.atomic.AtomicReference;
 final class StopSignal {
   private final CountDownLatch set = new CountDownLatch(1);
   private final AtomicReference<Throwable> error = new AtomicReference<>();
+  private final CompletableFuture<Void> actions = new CompletableFuture<>();
 
   void set() {
     set.countDown();
+    actions.complete(null);
+  }
+
+  /** The action runs on the thread that sets the signal, or now if it is set. */
+  void whenSet(Runnable action) {
+    actions.thenRun(action);
   }
 
   void fail(Throwable cause) {

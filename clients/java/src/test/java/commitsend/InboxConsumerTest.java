@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import com.zaxxer.hikari.HikariDataSource;
 import io.micrometer.core.instrument.simple.SimpleMeterRegistry;
 import io.opentelemetry.api.trace.Span;
 import java.sql.Connection;
@@ -22,6 +23,8 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.logging.Logger;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.springframework.jdbc.datasource.DelegatingDataSource;
 
 class InboxConsumerTest {
@@ -255,6 +258,27 @@ class InboxConsumerTest {
     assertFalse(acknowledged.isDone());
     assertEquals(List.of(), database.effects(name));
     assertEquals(List.of(), dead("error"));
+  }
+
+  @ParameterizedTest
+  @CsvSource({"250", "600000"})
+  void exhaustedPoolIsNamedInsteadOfTheDatabase(long connectionTimeoutMillis) throws Exception {
+    try (var pool = new HikariDataSource();
+        var log = new LogLines(name)) {
+      pool.setDataSource(database.pool.getDataSource());
+      pool.setMaximumPoolSize(1);
+      pool.setConnectionTimeout(connectionTimeoutMillis);
+      var small = source.builder(new Inbox(name, new DelegatingDataSource(pool)));
+      var resume = new CompletableFuture<Void>();
+      consumer = small.start((message, tx) -> resume.join());
+      var acknowledged = source.send("a", "1");
+      assertTrue(log.has("has 1 connections and the consumer uses up to 5"));
+      Database.until(() -> log.has("the connection pool is exhausted: 1 of 1"));
+      assertFalse(log.has("database unavailable"));
+      resume.complete(null);
+      acknowledged.join();
+      consumer.close();
+    }
   }
 
   @Test
