@@ -10,7 +10,9 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.UUID;
+import java.util.concurrent.CancellationException;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.atomic.AtomicBoolean;
 
 /** Does the work of the relay, the broker and the consumers for a {@link TestOutbox}. */
 final class Deliveries {
@@ -110,13 +112,16 @@ final class Deliveries {
     }
     TransactionRunner own =
         subscriber.consumer == null ? null : subscriber.consumer.settings.inbox().transactions;
-    TransactionalWork<Exception> handler =
-        tx -> subscriber.handler.handle(new ArrayList<>(batch.values()), tx);
+    HandlerCall.Closer commit =
+        work -> {
+          database.handle(store, own, work, false);
+          subscriber.delivered.addAll(batch.keySet());
+        };
     try {
       if (twice) {
-        database.handle(store, own, handler, true);
+        runUntilCrash(subscriber, own, new ArrayList<>(batch.values()));
       }
-      database.handle(store, own, handler, false);
+      new HandlerCall(commit).run(subscriber.handler, new ArrayList<>(batch.values()));
     } catch (Throwable e) {
       if (!Errors.isPostponement(Errors.decision(e))) {
         batch.keySet().forEach(id -> subscriber.failures.merge(id, 1, Integer::sum));
@@ -125,5 +130,25 @@ final class Deliveries {
     }
     subscriber.delivered.addAll(batch.keySet());
     return batch.size();
+  }
+
+  /** Runs a handler as if its process ended just before the commit. */
+  private void runUntilCrash(
+      Subscriber subscriber, TransactionRunner own, List<ReceivedMessage> messages)
+      throws Exception {
+    var crashed = new AtomicBoolean();
+    HandlerCall.Closer crash =
+        work -> {
+          database.handle(store, own, work, true);
+          crashed.set(true);
+          throw new CancellationException("drainTwice rolled the closing transaction back");
+        };
+    try {
+      new HandlerCall(crash).run(subscriber.handler, messages);
+    } catch (Exception e) {
+      if (!crashed.get()) {
+        throw e;
+      }
+    }
   }
 }

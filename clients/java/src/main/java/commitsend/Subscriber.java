@@ -17,7 +17,7 @@ final class Subscriber {
   private static final Set<String> RESERVED =
       Set.of("ce_id", "ce_time", "ce_specversion", "ce_expirytime", "content-type");
 
-  final BatchHandler handler;
+  final BatchDeliveryHandler handler;
   final int batchSize;
 
   /** Null for all topics. */
@@ -32,7 +32,7 @@ final class Subscriber {
   /** Whether it ends with the test, as all do but the consumers that subscribed themselves. */
   boolean endsWithTest = true;
 
-  Subscriber(BatchHandler handler, int batchSize, Set<String> topics, State consumer) {
+  Subscriber(BatchDeliveryHandler handler, int batchSize, Set<String> topics, State consumer) {
     this.handler = Objects.requireNonNull(handler, "handler");
     this.batchSize = batchSize;
     this.topics = topics;
@@ -40,7 +40,19 @@ final class Subscriber {
   }
 
   Subscriber(State consumer, Set<String> topics) {
-    this(consumer.settings.handler(), consumer.settings.batchSize(), topics, consumer);
+    this(handlerOf(consumer.settings), consumer.settings.batchSize(), topics, consumer);
+  }
+
+  /** In a test, an ordinary handler is one that does all its work in the closing transaction. */
+  static BatchDeliveryHandler inTransaction(BatchHandler handler) {
+    Objects.requireNonNull(handler, "handler");
+    return (messages, delivery) -> delivery.transaction(tx -> handler.handle(messages, tx));
+  }
+
+  private static BatchDeliveryHandler handlerOf(Settings settings) {
+    return settings.transactional()
+        ? inTransaction(settings.handler())
+        : settings.deliveryHandler();
   }
 
   boolean awaits(EnqueuedMessage message) {

@@ -66,6 +66,21 @@ public sealed class TestOutbox permits FakeOutbox {
         new ReceivedMessage(envelope, Checks.positive("attempt", attempt), json, json), tx);
   }
 
+  /** Like {@link #runHandler}. The handler's closing transaction receives {@code tx}. */
+  public static void runHandlerWithoutTransaction(
+      DeliveryHandler handler, Connection tx, Message message) throws Exception {
+    runHandlerWithoutTransaction(handler, tx, message, 1, JsonSerializer.standard());
+  }
+
+  /** Like the shorter form, with the attempt's number and the serializer for both directions. */
+  public static void runHandlerWithoutTransaction(
+      DeliveryHandler handler, Connection tx, Message message, int attempt, JsonSerializer json)
+      throws Exception {
+    var call = new HandlerCall(work -> work.run(tx));
+    MessageHandler once = (received, unused) -> call.run(single(handler), List.of(received));
+    runHandler(once, tx, message, attempt, json);
+  }
+
   /** Deletes what {@link #reset()} deletes, without a started helper. */
   public static void reset(Outbox outbox, Connection connection) throws SQLException {
     new DatabaseStore(() -> outbox, new TestDatabase().use(connection)).reset();
@@ -75,7 +90,7 @@ public sealed class TestOutbox permits FakeOutbox {
   public TestOutbox subscribe(MessageHandler handler, String... topics) {
     Objects.requireNonNull(handler, "handler");
     BatchHandler single = (messages, tx) -> handler.handle(messages.get(0), tx);
-    return add(new Subscriber(single, 1, topics(topics), null));
+    return add(new Subscriber(Subscriber.inTransaction(single), 1, topics(topics), null));
   }
 
   /**
@@ -88,6 +103,17 @@ public sealed class TestOutbox permits FakeOutbox {
 
   /** Adds a subscriber that gets up to 256 due messages in one call. Returns this. */
   public TestOutbox subscribeBatch(BatchHandler handler, String... topics) {
+    return add(new Subscriber(Subscriber.inTransaction(handler), BATCH_SIZE, topics(topics), null));
+  }
+
+  /** Like {@link #subscribe(MessageHandler, String...)}, for a handler without a transaction. */
+  public TestOutbox subscribeWithoutTransaction(DeliveryHandler handler, String... topics) {
+    return add(new Subscriber(single(handler), 1, topics(topics), null));
+  }
+
+  /** Like {@link #subscribeBatch}, for a handler without a transaction. */
+  public TestOutbox subscribeBatchWithoutTransaction(
+      BatchDeliveryHandler handler, String... topics) {
     return add(new Subscriber(handler, BATCH_SIZE, topics(topics), null));
   }
 
@@ -104,7 +130,7 @@ public sealed class TestOutbox permits FakeOutbox {
   /**
    * Fires due one-shot timers and delivers due messages in order, including those that handlers
    * enqueue. A handler's error rolls that handler back and is thrown unchanged. Its message stays
-   * for the next drain.
+   * for the next drain, unless a closing transaction has committed.
    *
    * @return the number of deliveries
    */
@@ -148,6 +174,11 @@ public sealed class TestOutbox permits FakeOutbox {
   private TestOutbox add(Subscriber subscriber) {
     deliveries.subscribers.add(subscriber);
     return this;
+  }
+
+  private static BatchDeliveryHandler single(DeliveryHandler handler) {
+    Objects.requireNonNull(handler, "handler");
+    return (messages, delivery) -> handler.handle(messages.get(0), delivery);
   }
 
   private static Set<String> topics(String[] topics) {
