@@ -1,11 +1,15 @@
 import com.zaxxer.hikari.HikariDataSource;
 import commitsend.ConsumerException;
 import commitsend.ConsumerHealth;
+import commitsend.Delivery;
+import commitsend.EventHandlers;
 import commitsend.Inbox;
 import commitsend.InboxConsumer;
 import commitsend.JdbcUrl;
 import commitsend.KafkaSource;
+import commitsend.MessageHandler;
 import commitsend.OnDead;
+import commitsend.OnUnknownType;
 import commitsend.PermanentException;
 import commitsend.RabbitMqSource;
 import commitsend.ReceivedMessage;
@@ -15,6 +19,9 @@ import commitsend.UnavailableException;
 import io.micrometer.core.instrument.Counter;
 import io.micrometer.core.instrument.simple.SimpleMeterRegistry;
 import java.io.IOException;
+import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.time.Duration;
@@ -22,21 +29,27 @@ import java.util.List;
 import java.util.Locale;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
+import java.util.regex.Pattern;
 
 /** The consumer that the shared scenarios run. It uses only the public API. */
 final class Driver {
   private static final String DATABASE_URL = System.getenv("DATABASE_URL");
   private static final boolean ON_MYSQL = DATABASE_URL.startsWith("mysql:");
+  private static final String TRANSACTION = System.getenv("TRANSACTION");
+  private static final boolean IN_BATCHES = System.getenv("BATCH_SIZE") != null;
+
+  // Loading a JSON library would slow down each of the scenarios' many starts.
+  private static final Pattern SLEEP = Pattern.compile("\"sleep_ms\": ?(\\d+)");
+  private static final Pattern WAIT_FOR = Pattern.compile("\"wait_for\": ?\"([^\"]+)\"");
+
+  /** For handlers that open no transaction. It connects at its first use. */
+  private static final HikariDataSource OWN_POOL = pool(2);
 
   private Driver() {}
 
   public static void main(String[] arguments) throws InterruptedException {
     var registry = new SimpleMeterRegistry();
-    InboxConsumer.Builder builder = builder().meterRegistry(registry);
-    InboxConsumer consumer =
-        System.getenv("BATCH_SIZE") == null
-            ? builder.start(Driver::handle)
-            : builder.batchSize(number("BATCH_SIZE")).startBatch(Driver::handleBatch);
+    InboxConsumer consumer = start(builder().meterRegistry(registry));
     Runnable shutDown =
         () -> {
           consumer.close();
@@ -64,10 +77,42 @@ final class Driver {
     }
   }
 
-  private static InboxConsumer.Builder builder() {
+  private static InboxConsumer start(InboxConsumer.Builder builder) {
+    MessageHandler begin = byType((message, tx) -> begin(message));
+    if (TRANSACTION == null) {
+      return IN_BATCHES
+          ? builder.startBatch((messages, tx) -> handle(begin, messages, tx))
+          : builder.start((message, tx) -> handle(begin, List.of(message), tx));
+    }
+    return IN_BATCHES
+        ? builder.startBatchWithoutTransaction(
+            (messages, delivery) -> deliver(begin, messages, delivery))
+        : builder.startWithoutTransaction(
+            (message, delivery) -> deliver(begin, List.of(message), delivery));
+  }
+
+  private static MessageHandler byType(MessageHandler handler) {
+    if (System.getenv("TYPES") == null) {
+      return handler;
+    }
+    var table = new EventHandlers();
+    for (String type : System.getenv("TYPES").split(",")) {
+      table.on(type, handler);
+    }
+    return table;
+  }
+
+  private static HikariDataSource pool(int size) {
     var pool = new HikariDataSource();
     pool.setJdbcUrl(ON_MYSQL ? "jdbc:" + DATABASE_URL : JdbcUrl.from(DATABASE_URL));
-    pool.setMaximumPoolSize(number("WORKERS") + 1);
+    pool.setMaximumPoolSize(size);
+    pool.setMinimumIdle(0);
+    return pool;
+  }
+
+  private static InboxConsumer.Builder builder() {
+    int shared = System.getenv("CONNECTIONS") == null ? 8 : number("CONNECTIONS");
+    var pool = pool((TRANSACTION == null ? number("WORKERS") : shared) + 2);
     var builder =
         InboxConsumer.builder(new Inbox(System.getenv("CONSUMER"), pool), source())
             .workers(number("WORKERS"))
@@ -86,6 +131,19 @@ final class Driver {
     if (System.getenv("INSTANCE") != null) {
       builder.instance(System.getenv("INSTANCE"));
     }
+    if (IN_BATCHES) {
+      builder.batchSize(number("BATCH_SIZE"));
+    }
+    if (System.getenv("CONNECTIONS") != null) {
+      builder.connections(number("CONNECTIONS"));
+    }
+    if (System.getenv("SHUTDOWN_TIMEOUT_MS") != null) {
+      builder.shutdownTimeout(Duration.ofMillis(number("SHUTDOWN_TIMEOUT_MS")));
+    }
+    if (System.getenv("ON_UNKNOWN_TYPE") != null) {
+      builder.onUnknownType(
+          OnUnknownType.valueOf(System.getenv("ON_UNKNOWN_TYPE").toUpperCase(Locale.ROOT)));
+    }
     return builder;
   }
 
@@ -103,23 +161,77 @@ final class Driver {
         .withProperty("heartbeat.interval.ms", 500);
   }
 
-  private static void handleBatch(List<ReceivedMessage> messages, Connection tx) throws Exception {
-    System.out.println("batch " + messages.size());
+  private static void handle(MessageHandler begin, List<ReceivedMessage> messages, Connection tx)
+      throws Exception {
+    announce(messages);
     for (ReceivedMessage message : messages) {
-      handle(message, tx);
+      begin.handle(message, tx);
+      act(apply(message, tx), tx);
     }
   }
 
-  private static void handle(ReceivedMessage message, Connection tx) throws Exception {
-    System.out.println("handler " + message.id());
+  private static void deliver(
+      MessageHandler begin, List<ReceivedMessage> messages, Delivery delivery) throws Exception {
+    announce(messages);
+    for (ReceivedMessage message : messages) {
+      begin.handle(message, null);
+      if (TRANSACTION.equals("none")) {
+        act(applyInAutoCommit(message), null);
+      }
+    }
+    if (TRANSACTION.equals("closing")) {
+      delivery.transaction(
+          tx -> {
+            for (ReceivedMessage message : messages) {
+              act(apply(message, tx), tx);
+            }
+          });
+    }
+  }
+
+  private static void announce(List<ReceivedMessage> messages) {
+    if (IN_BATCHES) {
+      System.out.println("batch " + messages.size());
+    }
+  }
+
+  /** Prints the message's lines, and waits as its payload asks. */
+  private static void begin(ReceivedMessage message) throws InterruptedException {
     System.out.println("type " + message.id() + " " + message.type());
-    String[] result = apply(message, tx).split(" ", 2);
+    System.out.println("handler " + message.id());
+    try {
+      String payload = new String(message.payload(), StandardCharsets.UTF_8);
+      var sleep = SLEEP.matcher(payload);
+      if (sleep.find()) {
+        Thread.sleep(Long.parseLong(sleep.group(1)));
+      }
+      var file = WAIT_FOR.matcher(payload);
+      boolean waits = file.find();
+      while (waits && !Files.exists(Path.of(file.group(1)))) {
+        Thread.sleep(20);
+      }
+    } catch (InterruptedException e) {
+      System.out.println("cancelled " + message.id());
+      throw e;
+    } finally {
+      System.out.println("end " + message.id());
+    }
+  }
+
+  private static String applyInAutoCommit(ReceivedMessage message) throws SQLException {
+    try (Connection connection = OWN_POOL.getConnection()) {
+      return apply(message, connection);
+    }
+  }
+
+  private static void act(String returned, Connection tx) throws Exception {
+    String[] result = returned.split(" ", 2);
     switch (result[0]) {
       case "ok" -> {}
       case "permanent" -> throw new PermanentException("apply returned permanent");
       case "unavailable" -> throw new UnavailableException("the scenario asked for an outage");
       case "retry-after" ->
-          throw new RetryAfterException(Duration.ofMillis(Long.parseLong(result[1])));
+          throw new RetryAfterException(Duration.ofMillis((long) Double.parseDouble(result[1])));
       case "swallow" -> swallowError(tx);
       case "mistake" -> bindTooManyArguments(tx);
       case "sql" -> execute(tx, result[1]);
