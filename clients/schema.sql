@@ -201,7 +201,7 @@ begin
            '27:728aa6f7bee96789648ecc982f896e613f40c986cb96b1575a436ed83d570a0f595dc9382dcc2668545b1053e444e2f8',
            '28:757d907ed052748ed1638f78f0ffa6e2f4c5eb462317026a926a3ddd651a71e4acdbd3b52d667fcf10f5fc9e7a0043ed',
            '29:91b6d49250da17e98b1b4b291bec02661d28c18165eb0fe064ad87648369a22cd20212d46d321a4380785c583e692218',
-           '30:37e82f64db12c7f7f3ebf8081c6079330e6f8e9b9b9c55aeda7fa68162672375a2d84283ca630b80d5dede922b152bb4',
+           '30:50d532617ab7a1eacc92f7eb21af0b845b949c101d152b15e1f23c1501b4ca0c1c13fba920cc87aaca1ebb140443a98e',
            '2:304b7fd947b8691b0b26c401efc64c312682f9e9410c874c4d8a6dedb78283b481302cf34bc0d5ef9569378bdd725b6c',
            '3:afe80b9c577ca0945de79d79eaf53ca65dc11fce6de9b2325b75c8d2b5e6784400cc19d314ae6763e927ff79fb8a5064',
            '4:83953d7fbe5d9635f74d9e35f033b57458e72bb18ffc2074a234be483219b6ebb94b375363fa1885296e70111ff67571',
@@ -4837,7 +4837,7 @@ select distinct on (d.consumer, d.lane)
 --   waiting  it is in inbox_deferred
 --
 -- p_attempts is null for messages from the broker. For those from the queue, it is the number that
--- came with them. p_started says that inbox_start was called. Unless the session has a timeout, the
+-- came with them. p_started says that the attempt is recorded. Unless the session has a timeout, the
 -- server cancels a statement a second after p_timeout_ms, when the runtime's own has fired. It also
 -- ends the transaction of a frozen process. A message that another transaction holds fails the call
 -- after 2 s, so that it keeps no worker waiting.
@@ -4861,7 +4861,8 @@ declare
     ids uuid[];
     lanes uuid[];
     -- Each message is either new or a duplicate, so the insert into the inbox decides.
-    is_plain boolean := false;
+    is_plain boolean;
+    is_interrupted boolean := false;
     verdicts text;
     ignored text;
 begin
@@ -4884,14 +4885,21 @@ begin
         lanes[n] := "outbox".inbox_reference_lane(packed, n);
     end loop;
 
-    if p_attempts is null and not p_started then
+    if p_started then
+        is_interrupted := exists (
+            select from unnest(ids) m (id), lateral "outbox".inbox_record_of(p_consumer, m.id) s
+             where s.interrupted > 0);
+    end if;
+    if is_interrupted then
+        is_plain := false;
+    elsif p_attempts is null then
         -- From the broker: no key may have a queued message, and no message a dead-lettered copy.
         is_plain := not exists (
             select from generate_series(1, messages) n
              where (select k.waits from "outbox".inbox_key_waits(p_consumer, ids[n], lanes[n]) k)
                 or (select true from "outbox".inbox_final f
                      where f.consumer = p_consumer and f.message_id = ids[n] limit 1));
-    elsif messages = 1 and not p_started then
+    elsif messages = 1 then
         -- From the queue: the message must be the first of its lane.
         -- A row without an error has never failed, so no dead letter or lane needs attention.
         delete from "outbox".inbox_deferred where ctid = (
@@ -4905,7 +4913,7 @@ begin
                     order by h.position limit 1)
              order by d.message_id limit 1 for update skip locked);
         is_plain := found;
-    elsif not p_started then
+    else
         is_plain := "outbox".inbox_claim_dequeue_batch(p_consumer, ids, lanes, p_attempts);
     end if;
 
@@ -4919,7 +4927,22 @@ begin
         verdicts := case when found then "outbox".inbox_verdict('apply')
                          else "outbox".inbox_verdict('duplicate') end;
     end if;
+    if p_started then
+        perform "outbox".inbox_record_end(p_consumer, ids, verdicts);
+    end if;
     return verdicts || ' ' || coalesce(pg_current_xact_id_if_assigned()::text, '0');
+end
+$$;
+
+-- inbox_claim after inbox_record. MySQL needs a procedure for this, and runtimes use one name for both.
+create or replace function "outbox".inbox_claim_recorded(
+    p_consumer text, p_references text, p_attempts integer, p_timeout_ms bigint
+) returns text
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    return "outbox".inbox_claim(p_consumer, p_references, p_attempts, true, p_timeout_ms);
 end
 $$;
 
@@ -4985,7 +5008,7 @@ begin
 end
 $$;
 
--- Returns the verdicts of messages that need a check each, and ends their records in inbox_started.
+-- Returns the verdicts of messages that need a check each.
 create or replace function "outbox".inbox_claim_each(
     p_consumer text, p_references bytea, p_ids uuid[], p_lanes uuid[], p_attempts integer,
     p_started boolean
@@ -5005,10 +5028,6 @@ begin
         verdicts := verdicts || verdict;
         if verdict = "outbox".inbox_verdict('defer') then
             deferred_lanes := deferred_lanes || p_lanes[n];
-        elsif p_started and (p_attempts is null or verdict <> "outbox".inbox_verdict('waiting')) then
-            delete from "outbox".inbox_started s
-             where s.consumer = p_consumer and s.message_id = p_ids[n]
-               and (s.interrupted = 0 or verdict <> "outbox".inbox_verdict('waiting'));
         end if;
     end loop;
     return verdicts;
@@ -5132,6 +5151,20 @@ begin
 end
 $$;
 
+-- The ids in a batch's references, which it validates.
+create or replace function "outbox".inbox_reference_ids(p_references bytea) returns uuid[]
+language plpgsql immutable
+as $$
+declare
+    messages constant integer := "outbox".inbox_reference_count(p_references);
+begin
+    if (messages > 0 and "outbox".inbox_references_are_complete(p_references)) is not true then
+        raise exception using errcode = '22023', message = 'a reference has 96 hex digits';
+    end if;
+    return array(select "outbox".inbox_reference_id(p_references, n) from generate_series(1, messages) n);
+end
+$$;
+
 -- Whether this login may read what `p_login` deferred for an unregistered consumer. Writers must
 -- not read each other's messages.
 create or replace function "outbox".inbox_may_read(p_login text) returns boolean
@@ -5223,28 +5256,36 @@ begin
 end
 $$;
 
--- Records that attempts begin. Commit it before they do. A crash of the database may lose it.
-create or replace function "outbox".inbox_start(
-    p_consumer text, p_references text, p_run uuid, p_alone boolean
-) returns void
-language plpgsql volatile security definer
-set search_path = pg_catalog, pg_temp
-as $$
-declare
-    packed constant bytea := decode(p_references, 'hex');
-    messages constant integer := "outbox".inbox_reference_count(packed);
-begin
-    perform "outbox".inbox_authorize(p_consumer);
-    perform set_config('synchronous_commit', 'off', true);
-    insert into "outbox".inbox_started as s (consumer, message_id, run, alone)
-    select distinct p_consumer, "outbox".inbox_reference_id(packed, n), p_run, p_alone
-      from generate_series(1, messages) n order by 2
-        on conflict on constraint inbox_started_pkey do update
-       set interrupted = greatest(s.interrupted,
-               case when s.run = excluded.run then 0 when s.alone then 2 else 1 end),
-           run = excluded.run, alone = excluded.alone, started_at = clock_timestamp();
-end
-$$;
+-- File: 16_inbox_crashes.sql
+
+-- The tables that show which process has crashed, and which messages may have caused it.
+
+-- Each run of a consumer, from its start to its end. Several may share an instance's name.
+create table if not exists "outbox".inbox_run (
+    consumer   text        collate "C" not null,
+    run        uuid        not null,
+    instance   text        collate "C" not null,
+    started_at timestamptz not null,
+    seen_at    timestamptz not null,
+    -- Without another heartbeat, the run is presumed crashed after this time.
+    silent_at  timestamptz not null,
+    -- A shutdown has begun. However the run then ends, it has not crashed.
+    stopped    boolean     not null,
+    -- Since when it is presumed crashed. Its next heartbeat clears this.
+    crashed_at timestamptz,
+    constraint inbox_run_pkey primary key (consumer, run)
+) with (fillfactor = 50);
+
+-- Messages that were running when a process crashed. This is no column of inbox_started, because
+-- ALTER TABLE would wait for running handlers.
+create table if not exists "outbox".inbox_suspect (
+    consumer      text        collate "C" not null,
+    message_id    uuid        not null,
+    -- How many messages with this limit a process may run at once.
+    suspect_limit integer     not null,
+    suspected_at  timestamptz not null default clock_timestamp(),
+    constraint inbox_suspect_pkey primary key (consumer, message_id)
+);
 
 -- File: 16_inbox_encoding.sql
 
@@ -5308,12 +5349,43 @@ $$;
 
 -- File: 16_inbox_heartbeat.sql
 
--- The heartbeat of a consumer's process (consumer/README.md), and the repairs that run with it.
+-- The heartbeat of a consumer's process (consumer/README.md).
 -- A step has no settings or privileges of its own, and runs with those of its caller.
 
--- Records an event of a process: 'start', 'alive', 'progress' or 'stop'. p_lost is the number of
--- records that the broker deleted unread since the last call. Returns whether a process of the
--- consumer crashed lately, so that the caller must call inbox_start before each attempt.
+-- Records an event of a run: 'start', 'alive', 'progress', 'stopping' or 'stop'. p_lost is the number
+-- of records that the broker deleted unread since the last call, and p_interval_ms the time until
+-- the next. Returns whether the caller must be careful, and call inbox_record before each attempt.
+create or replace function "outbox".inbox_run_heartbeat(
+    p_consumer text, p_instance text, p_run uuid, p_event text, p_lost bigint, p_interval_ms bigint
+) returns boolean
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+as $$
+declare
+    previous timestamptz;
+begin
+    perform "outbox".inbox_authorize(p_consumer);
+    if (p_event in ('start', 'alive', 'progress', 'stopping', 'stop') and octet_length(p_instance) <= 63
+        and p_run is not null and p_lost >= 0 and p_interval_ms >= 0) is not true
+    then
+        raise exception using errcode = '22023', message = 'invalid event, instance, run, count or interval',
+            hint = 'the events are start, alive, progress, stopping and stop, and an instance has at '
+                   'most 63 bytes';
+    end if;
+    previous := "outbox".inbox_heartbeat_lock(p_consumer, p_instance);
+    perform "outbox".inbox_heartbeat_record_run(p_consumer, p_instance, p_run, p_event, p_interval_ms);
+    perform "outbox".inbox_heartbeat_finish(p_consumer, p_instance, p_event, p_lost, previous);
+    return "outbox".inbox_heartbeat_is_careful(p_consumer, p_run);
+end
+$$;
+
+-- inbox_run_heartbeat for runtimes that name no run. A start without a stop before it counts as a
+-- crash, and they are careful for 3 minutes after any crash.
 create or replace function "outbox".inbox_heartbeat(
     p_consumer text, p_instance text, p_event text, p_lost bigint
 ) returns boolean
@@ -5326,10 +5398,7 @@ set jit = off
 set plan_cache_mode = force_generic_plan
 as $$
 declare
-    inherited integer;
-    scan_from constant timestamptz := "outbox".inbox_ready_from(p_consumer);
-    previous constant timestamptz := (select p.seen_at from "outbox".inbox_process p
-                                       where p.consumer = p_consumer and p.instance = p_instance);
+    previous timestamptz;
 begin
     perform "outbox".inbox_authorize(p_consumer);
     if (p_event in ('start', 'alive', 'progress', 'stop') and octet_length(p_instance) <= 63
@@ -5338,84 +5407,103 @@ begin
         raise exception using errcode = '22023', message = 'invalid event, instance or count',
             hint = 'the events are start, alive, progress and stop, and an instance has at most 63 bytes';
     end if;
-    inherited := "outbox".inbox_heartbeat_detect_crashes(p_consumer, p_instance, p_event);
-    perform "outbox".inbox_heartbeat_record(p_consumer, p_instance, p_event, p_lost, inherited);
-    if p_event = 'start' then
-        perform "outbox".inbox_heartbeat_prune(p_consumer);
-    elsif p_event = 'stop' then
-        -- Its last report would keep ageing. The lack of reports shows that no process reads.
-        update "outbox".inbox_consumer c set waits_since = null
-         where c.consumer = p_consumer and c.instance = p_instance;
-    end if;
-    perform "outbox".inbox_sweep(p_consumer, coalesce(previous, now()));
-    perform "outbox".inbox_heartbeat_report_age(p_consumer, p_instance, scan_from);
-    perform "outbox".inbox_heartbeat_report_count(p_consumer, p_instance, scan_from);
+    previous := "outbox".inbox_heartbeat_lock(p_consumer, p_instance);
+    update "outbox".inbox_process p
+       set restarts = p.restarts + (p_event = 'start' and p.running)::integer,
+           crashed_at = case when p_event = 'start' and p.running then clock_timestamp()
+                             else p.crashed_at end,
+           running = p_event <> 'stop', seen_at = clock_timestamp()
+     where p.consumer = p_consumer and p.instance = p_instance;
+    perform "outbox".inbox_heartbeat_finish(p_consumer, p_instance, p_event, p_lost, previous);
     return exists (select from "outbox".inbox_process p
                     where p.consumer = p_consumer
                       and p.crashed_at > clock_timestamp() - interval '3 minutes');
 end
 $$;
 
--- Marks the processes without a heartbeat for a minute as crashed. Returns the number of restarts
--- that a process inherits if it starts under a new name to replace them, or null.
-create or replace function "outbox".inbox_heartbeat_detect_crashes(
-    p_consumer text, p_instance text, p_event text
-) returns integer
+-- Makes the heartbeats of one instance take turns, and returns the time of its last one.
+create or replace function "outbox".inbox_heartbeat_lock(p_consumer text, p_instance text) returns timestamptz
 language plpgsql volatile
 as $$
 declare
-    inherited integer;
+    previous timestamptz;
 begin
-    with silent as (
-        select p.instance, p.restarts from "outbox".inbox_process p
-         where p.consumer = p_consumer and p.instance <> p_instance and p.running
-           and p.seen_at < clock_timestamp() - interval '1 minute'
-           for update skip locked),
-    ended as (
-        update "outbox".inbox_process p
-           set running = false, crashed_at = clock_timestamp(),
-               restarts = case when p_event = 'start' then 0 else p.restarts end
-          from silent s where p.consumer = p_consumer and p.instance = s.instance)
-    select max(s.restarts) + 1 into inherited from silent s;
-    return inherited;
+    perform "outbox".inbox_limit_idle();
+    -- This locks an existing row without writing it.
+    insert into "outbox".inbox_process (consumer, instance) values (p_consumer, p_instance)
+        on conflict on constraint inbox_process_pkey do update set lost = 0 where false;
+    select p.seen_at into previous from "outbox".inbox_process p
+     where p.consumer = p_consumer and p.instance = p_instance;
+    return previous;
 end
 $$;
 
--- Stores the event in the process's row. A start without a stop before it counts as a crash.
-create or replace function "outbox".inbox_heartbeat_record(
-    p_consumer text, p_instance text, p_event text, p_lost bigint, p_inherited integer
+-- What both kinds of heartbeat do once they have recorded who is running.
+create or replace function "outbox".inbox_heartbeat_finish(
+    p_consumer text, p_instance text, p_event text, p_lost bigint, p_previous timestamptz
 ) returns void
 language plpgsql volatile
 as $$
+declare
+    scan_from constant timestamptz := "outbox".inbox_ready_from(p_consumer);
+    inherited constant integer := "outbox".inbox_heartbeat_detect_crashes(p_consumer, p_event);
 begin
-    insert into "outbox".inbox_process (consumer, instance) values (p_consumer, p_instance)
-        on conflict on constraint inbox_process_pkey do nothing;
     update "outbox".inbox_process p
-       set restarts = case p_event
-               when 'start' then greatest(p.restarts + p.running::integer, p_inherited)
-               when 'alive' then p.restarts else 0 end,
-           crashed_at = case when p_event = 'start' and p.running then clock_timestamp()
-                             else p.crashed_at end,
+       set restarts = case p_event when 'start' then greatest(p.restarts, inherited)
+                                   when 'alive' then p.restarts else 0 end,
            lost = case when p.lost_at > clock_timestamp() - interval '1 day' then p.lost else 0 end
                   + least(p_lost, 1e15),
-           lost_at = case when p_lost > 0 then clock_timestamp() else p.lost_at end,
-           running = p_event <> 'stop', seen_at = clock_timestamp()
+           lost_at = case when p_lost > 0 then clock_timestamp() else p.lost_at end
      where p.consumer = p_consumer and p.instance = p_instance;
+    if p_event = 'stopping' then
+        -- A SIGKILL may follow soon.
+        return;
+    elsif p_event = 'start' then
+        perform "outbox".inbox_heartbeat_prune(p_consumer);
+    end if;
+    perform "outbox".inbox_sweep(p_consumer, p_previous);
+    -- Another run of the instance may hold the report while it waits for this heartbeat.
+    perform from "outbox".inbox_consumer c
+      where c.consumer = p_consumer and c.instance = p_instance for update skip locked;
+    if not found then
+        return;
+    elsif p_event = 'stop' then
+        -- Its last report would keep ageing. The lack of reports shows that no process reads.
+        update "outbox".inbox_consumer c set waits_since = null
+         where c.consumer = p_consumer and c.instance = p_instance;
+    end if;
+    perform "outbox".inbox_heartbeat_report_age(p_consumer, p_instance, scan_from);
+    perform "outbox".inbox_heartbeat_report_count(p_consumer, p_instance, scan_from);
 end
 $$;
 
--- Deletes the stopped processes and the records of attempts that are older than a day.
+-- Deletes the runs that ended an hour ago, and the processes, records and limits after a day.
 create or replace function "outbox".inbox_heartbeat_prune(p_consumer text) returns void
 language plpgsql volatile
 as $$
+declare
+    day_ago constant timestamptz := clock_timestamp() - interval '1 day';
 begin
     delete from "outbox".inbox_process where ctid = any (array(
         select p.ctid from "outbox".inbox_process p
-         where p.consumer = p_consumer and p.seen_at < clock_timestamp() - interval '1 day'
-           and not p.running for update skip locked));
+         where p.consumer = p_consumer and p.seen_at < day_ago and not p.running for update skip locked));
+    delete from "outbox".inbox_suspect where ctid = any (array(
+        select u.ctid from "outbox".inbox_suspect u
+         where u.consumer = p_consumer and u.suspected_at < day_ago for update skip locked));
+    -- Without its row, the records of a stopped run would look like those of a crash.
+    with ended as (
+        delete from "outbox".inbox_run where ctid = any (array(
+            select r.ctid from "outbox".inbox_run r
+             where r.consumer = p_consumer
+               and case when r.stopped then r.silent_at else r.crashed_at end
+                   < clock_timestamp() - interval '1 hour'
+               for update skip locked))
+        returning run, stopped)
     delete from "outbox".inbox_started where ctid = any (array(
         select s.ctid from "outbox".inbox_started s
-         where s.consumer = p_consumer and s.started_at < clock_timestamp() - interval '1 day'
+         where s.consumer = p_consumer
+           and (s.started_at < day_ago
+                or s.interrupted = 0 and s.run in (select e.run from ended e where e.stopped))
            for update skip locked));
 end
 $$;
@@ -5467,95 +5555,111 @@ begin
 end
 $$;
 
--- Repairs what was changed without these functions: a dead letter that an older release or a DELETE
--- removed, or a message that was deferred during the upgrade. It checks 1,000 lanes from a random
--- one on, and writes only for those that are wrong. p_since is the time of the previous call.
-create or replace function "outbox".inbox_sweep(p_consumer text, p_since timestamptz) returns void
+-- File: 16_inbox_heartbeat_runs.sql
+
+-- The steps of a heartbeat that decide who has crashed. They run with their caller's settings.
+--
+-- inbox_process sums up an instance's runs, for the operator and for runtimes that name no run. Its
+-- seen_at equals that of a run, unless such a runtime sent the last heartbeat.
+
+-- Stores a run's heartbeat. A start presumes that the instance's other runs have crashed, and the
+-- next heartbeat of each withdraws that.
+create or replace function "outbox".inbox_heartbeat_record_run(
+    p_consumer text, p_instance text, p_run uuid, p_event text, p_interval_ms bigint
+) returns void
 language plpgsql volatile
 as $$
 declare
-    lanes_max constant integer := 1000;
-    start constant uuid := gen_random_uuid();
-    ready_from constant timestamptz := "outbox".inbox_ready_from(p_consumer);
-    is_clean constant boolean := "outbox".inbox_is_clean();
-    late_from constant timestamptz :=
-        case when is_clean then '-infinity' else p_since - interval '30 seconds' end;
-    wrong uuid[];
+    moment constant timestamptz := clock_timestamp();
+    silence constant interval := make_interval(secs => greatest(10, 3 * least(p_interval_ms, 1e12) / 1000));
+    withdraws boolean;
+    restarted boolean := false;
 begin
-    -- Lanes that were committed after scans had moved past their ready_at.
-    update "outbox".inbox_lane set ready_at = clock_timestamp() where ctid = any (array(
-        select l.ctid from "outbox".inbox_lane l
-         where l.consumer = p_consumer and l.ready_at < ready_from and l.ready_at >= late_from
-         order by l.ready_at limit 10 * lanes_max for update skip locked));
-    -- The newest lease stays for its ready_from.
-    delete from "outbox".inbox_lease where ctid = any (array(
-        select s.ctid from "outbox".inbox_lease s
-         where s.consumer = p_consumer
-           and s.ends_at < (select least(n.ends_at, now()) from "outbox".inbox_lease n
-                             where n.consumer = p_consumer order by n.ends_at desc limit 1)
+    select r.crashed_at is not null into withdraws from "outbox".inbox_run r
+     where r.consumer = p_consumer and r.run = p_run for update;
+    if not found and p_event = 'start' then
+        update "outbox".inbox_run r set crashed_at = moment
+         where r.consumer = p_consumer and r.instance = p_instance and not r.stopped and r.crashed_at is null;
+        restarted := found or (select p.running from "outbox".inbox_process p
+                                where p.consumer = p_consumer and p.instance = p_instance);
+    end if;
+    insert into "outbox".inbox_run as r
+    values (p_consumer, p_run, p_instance, moment, moment, moment + silence, p_event in ('stopping', 'stop'))
+        on conflict on constraint inbox_run_pkey do update
+       set seen_at = moment, silent_at = excluded.silent_at, stopped = r.stopped or excluded.stopped,
+           crashed_at = null;
+    update "outbox".inbox_process p
+       set restarts = greatest(0, p.restarts + case when restarted then 1 when withdraws then -1 else 0 end),
+           crashed_at = case when restarted then moment when withdraws then r.crashed_at
+                             else greatest(p.crashed_at, r.crashed_at) end,
+           running = r.running, seen_at = moment
+      from "outbox".inbox_heartbeat_instances(p_consumer) r
+     where p.consumer = p_consumer and p.instance = p_instance and r.instance = p_instance;
+end
+$$;
+
+-- Each instance as its runs show it.
+create or replace function "outbox".inbox_heartbeat_instances(p_consumer text)
+returns table (instance text, running boolean, seen_at timestamptz, crashed_at timestamptz)
+language sql stable
+as $$
+    select r.instance, bool_or(not r.stopped and r.crashed_at is null), max(r.seen_at), max(r.crashed_at)
+      from "outbox".inbox_run r where r.consumer = p_consumer group by r.instance
+$$;
+
+-- Marks silent runs as crashed, and the instances that have no other run. One that names no run gets
+-- a minute. Returns the restarts that a process inherits if it replaces them under a new name, or null.
+create or replace function "outbox".inbox_heartbeat_detect_crashes(p_consumer text, p_event text) returns integer
+language plpgsql volatile
+as $$
+declare
+    moment constant timestamptz := clock_timestamp();
+    inherited integer;
+begin
+    update "outbox".inbox_run set crashed_at = moment where ctid = any (array(
+        select r.ctid from "outbox".inbox_run r
+         where r.consumer = p_consumer and not r.stopped and r.crashed_at is null and r.silent_at < moment
            for update skip locked));
-    if not is_clean then
-        return;
-    end if;
-    wrong := "outbox".inbox_sweep_stuck_lanes(p_consumer, start, lanes_max);
-    wrong := wrong || "outbox".inbox_sweep_empty_lanes(p_consumer, start, lanes_max);
-    if wrong <> '{}' then
-        perform "outbox".inbox_review(p_consumer, wrong, false);
-    end if;
+    with runs as materialized (select * from "outbox".inbox_heartbeat_instances(p_consumer)),
+    silent as materialized (
+        select p.instance, p.restarts, coalesce(r.crashed_at, moment) as crashed_at
+          from "outbox".inbox_process p left join runs r on (r.instance, r.seen_at) = (p.instance, p.seen_at)
+         where p.consumer = p_consumer and p.running
+           and coalesce(not r.running, p.seen_at < moment - interval '1 minute')
+           for update of p skip locked),
+    ended as (
+        update "outbox".inbox_process p
+           set running = false, crashed_at = s.crashed_at,
+               restarts = case when p_event = 'start' then 0 else p.restarts end
+          from silent s where p.consumer = p_consumer and p.instance = s.instance)
+    select max(s.restarts) + 1 into inherited from silent s;
+    return inherited;
 end
 $$;
 
--- Returns the lanes that could run but that no fetch would find, and creates their missing rows. It
--- checks p_limit lanes after p_start, and wraps around.
-create or replace function "outbox".inbox_sweep_stuck_lanes(p_consumer text, p_start uuid, p_limit integer)
-returns uuid[]
+-- Whether a run must record its attempts. That lasts longer with each crash in a row, so that it
+-- outlasts a broker's rebalance in the end. It counts from the run's start if that follows the crash,
+-- because a supervisor may wait for minutes before it restarts a process.
+create or replace function "outbox".inbox_heartbeat_is_careful(p_consumer text, p_run uuid) returns boolean
 language plpgsql volatile
 as $$
 declare
-    wrong uuid[];
-    missing uuid[];
+    in_a_row constant interval := '15 minutes';
+    -- The latest first. Crashes that were noticed together count as one.
+    crashes constant timestamptz[] := array(
+        select r.crashed_at from "outbox".inbox_run r where r.consumer = p_consumer and r.crashed_at is not null
+        union
+        select p.crashed_at from "outbox".inbox_process p where p.consumer = p_consumer and p.crashed_at is not null
+        order by 1 desc limit 3);
+    since constant timestamptz := greatest(crashes[1], (
+        select r.started_at from "outbox".inbox_run r
+         where r.consumer = p_consumer and r.run = p_run and r.started_at < crashes[1] + in_a_row));
+    lasts constant interval := case
+        when (crashes[1] - crashes[2] < in_a_row) is not true then interval '15 seconds'
+        when (crashes[2] - crashes[3] < in_a_row) is not true then interval '30 seconds'
+        else interval '3 minutes' end;
 begin
-    with recursive walk (lane, wrapped, n) as (
-        select p_start, false, 0
-        union all
-        select x.lane, w.wrapped or x.lane <= w.lane, w.n + 1
-          from walk w, lateral (select coalesce(
-                   (select d.lane from "outbox".inbox_deferred d
-                     where d.consumer = p_consumer and d.lane > w.lane order by d.lane limit 1),
-                   (select d.lane from "outbox".inbox_deferred d
-                     where d.consumer = p_consumer order by d.lane limit 1)) offset 0) x (lane)
-         where w.n < p_limit and x.lane is not null
-           and not (w.wrapped and (x.lane > p_start or x.lane <= w.lane)))
-    select array_agg(w.lane), array_agg(w.lane) filter (where l.head is null) into wrong, missing
-      from walk w
-      left join lateral "outbox".inbox_lane_of(p_consumer, w.lane) l on true,
-           lateral "outbox".inbox_rows(p_consumer, w.lane, l.head, 1) h
-     where w.n > 0
-       and (l.head is null or l.ready_at is null and case
-                when h.blocked then not exists (select from "outbox".inbox_blocker(p_consumer, h.message_id))
-                else h.due_at is null end);
-    if missing is not null then
-        perform "outbox".inbox_reserve(p_consumer, missing, 0);
-    end if;
-    return wrong;
-end
-$$;
-
--- Returns the lanes whose messages were deleted, among p_limit lanes after p_start.
-create or replace function "outbox".inbox_sweep_empty_lanes(p_consumer text, p_start uuid, p_limit integer)
-returns uuid[]
-language plpgsql volatile
-as $$
-begin
-    return array(
-        select l.lane
-          from ((select l.lane, l.head from "outbox".inbox_lane l
-                  where l.consumer = p_consumer and l.lane > p_start order by l.lane)
-                union all
-                (select l.lane, l.head from "outbox".inbox_lane l
-                  where l.consumer = p_consumer and l.lane <= p_start order by l.lane)
-                limit p_limit) l
-         where not exists (select from "outbox".inbox_rows(p_consumer, l.lane, l.head, 1)));
+    return (clock_timestamp() < since + lasts) is true;
 end
 $$;
 
@@ -5591,6 +5695,15 @@ as $$
      order by d.message_id limit 1
 $$;
 
+-- The record of a message's attempt, if it has one.
+create or replace function "outbox".inbox_record_of(p_consumer text, p_id uuid)
+returns table (run uuid, interrupted smallint)
+language sql stable
+as $$
+    select s.run, s.interrupted from "outbox".inbox_started s
+     where s.consumer = p_consumer and s.message_id = p_id limit 1
+$$;
+
 -- The first rows of a lane from a position on, or from its start if that is null.
 create or replace function "outbox".inbox_rows(p_consumer text, p_lane uuid, p_from bigint, p_rows bigint)
 returns table (tid tid, locker xid, "position" bigint, message_id uuid, copy uuid, alone boolean,
@@ -5616,6 +5729,18 @@ as $$
            between case when p_lane = p_id then p_lane else (left(p_lane::text, 19) || '0000000000000000')::uuid end
                and case when p_lane = p_id then p_lane else (left(p_lane::text, 19) || 'ffffffffffffffff')::uuid end
      order by d.lane, d.position limit 1
+$$;
+
+-- The rows of those lanes.
+create or replace function "outbox".inbox_key_lanes(p_consumer text, p_id uuid, p_lane uuid)
+returns table (lane uuid, head bigint)
+language sql stable
+as $$
+    select l.lane, l.head from "outbox".inbox_lane l
+     where l.consumer = p_consumer and l.lane
+           between case when p_lane = p_id then p_lane else (left(p_lane::text, 19) || '0000000000000000')::uuid end
+               and case when p_lane = p_id then p_lane else (left(p_lane::text, 19) || 'ffffffffffffffff')::uuid end
+     order by l.lane offset 0
 $$;
 
 -- The lane of a key in the store that the headers name. Null without a key or a store.
@@ -5760,8 +5885,8 @@ end
 $$;
 
 -- Makes the rows of lanes agree with their first messages, and releases keys whose dead letters are
--- gone or applied. With p_requeue, the lanes that can run go to the back of the line. It never
--- waits: a lane that is locked stays as it is, and is reviewed when it is next taken.
+-- gone or applied. A lane that has advanced goes to the back of the line, and with p_requeue every
+-- lane does. It never waits: a locked lane stays as it is, and is reviewed when it is next taken.
 create or replace function "outbox".inbox_review(p_consumer text, p_lanes uuid[], p_requeue boolean)
 returns void
 language plpgsql volatile
@@ -5781,7 +5906,8 @@ begin
         select l.ctid as tid, l.lane, h.position as head,
                case when h.blocked or h.due_at > moment and not h.alone then null
                     when h.due_at is not null then l.ready_at
-                    when p_requeue then moment else coalesce(l.ready_at, moment) end as ready_at,
+                    when p_requeue or h.position > l.head then moment
+                    else coalesce(l.ready_at, moment) end as ready_at,
                case when h.blocked then 'blocked' when h.due_at is null then null
                     when h.position = l.head and l.trouble <> 'blocked' then l.trouble
                     else 'retrying' end as trouble,
@@ -5887,6 +6013,126 @@ as $$
                               from "outbox".inbox_rows(p_consumer, l.lane, l.head, 16) h
                            ) r (rows, size, first, last, oldest, tid)
              where r.rows > 0) x (trouble, since, tid, oldest, size)
+$$;
+
+-- File: 16_inbox_peek.sql
+
+-- What a runtime may ask about messages without applying them (consumer/README.md).
+-- A step has no settings or privileges of its own, and runs with those of its caller.
+
+-- Returns the verdicts that inbox_claim would return now, for a handler without a transaction.
+-- Commit it: a message that will not run loses its record, and a duplicate its row in the queue.
+create or replace function "outbox".inbox_peek(
+    p_consumer text, p_references text, p_attempts integer, p_recorded boolean
+) returns text
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+as $$
+declare
+    packed constant bytea := decode(p_references, 'hex');
+    ids constant uuid[] := "outbox".inbox_reference_ids(packed);
+    verdicts text;
+begin
+    perform "outbox".inbox_authorize(p_consumer);
+    if p_attempts is null and "outbox".inbox_peek_all_new(p_consumer, packed, ids) then
+        return repeat("outbox".inbox_verdict('apply'), cardinality(ids));
+    end if;
+    -- The claim itself decides every other case, and is rolled back.
+    begin
+        verdicts := split_part("outbox".inbox_claim(p_consumer, p_references, p_attempts, p_recorded, 0), ' ', 1);
+        raise sqlstate 'P0002';
+    exception when no_data_found then
+        null;
+    end;
+    perform set_config('synchronous_commit', 'off', true);
+    if verdicts <> repeat("outbox".inbox_verdict('apply'), cardinality(ids)) then
+        perform "outbox".inbox_peek_skip(p_consumer, ids, verdicts, p_attempts is not null, p_recorded);
+    end if;
+    return verdicts;
+end
+$$;
+
+-- Whether a broker's messages are distinct and new, and nothing holds one up. It writes nothing.
+create or replace function "outbox".inbox_peek_all_new(p_consumer text, p_references bytea, p_ids uuid[])
+returns boolean
+language plpgsql volatile
+as $$
+begin
+    return cardinality(p_ids) = (
+        select count(distinct m.id)
+          from (select p_ids[n], "outbox".inbox_reference_lane(p_references, n)
+                  from generate_series(1, cardinality(p_ids)) n offset 0) m (id, lane)
+         where ((select true from "outbox".inbox_applied(p_consumer, m.id))
+                or (select k.waits from "outbox".inbox_key_waits(p_consumer, m.id, m.lane) k)
+                or (select s.interrupted > 0 from "outbox".inbox_record_of(p_consumer, m.id) s)
+                or (select true from "outbox".inbox_final f
+                     where f.consumer = p_consumer and f.message_id = m.id limit 1)) is not true);
+end
+$$;
+
+-- Cleans up after the messages that will not run, because no claim follows for them.
+create or replace function "outbox".inbox_peek_skip(
+    p_consumer text, p_ids uuid[], p_verdicts text, p_queued boolean, p_recorded boolean
+) returns void
+language plpgsql volatile
+as $$
+declare
+    verdicts constant text[] := string_to_array(p_verdicts, null);
+begin
+    perform "outbox".inbox_limit_idle();
+    if p_queued then
+        delete from "outbox".inbox_deferred where ctid = any (array(
+            select d.ctid from unnest(array_positions(verdicts, "outbox".inbox_verdict('duplicate'))) n, lateral (
+                   select d.ctid from "outbox".inbox_deferred d
+                    where d.consumer = p_consumer and d.message_id between p_ids[n] and p_ids[n]
+                    order by d.message_id limit 1 for update skip locked) d));
+    end if;
+    if p_recorded then
+        -- A batch may contain a message twice.
+        perform "outbox".inbox_record_end(p_consumer, array_agg(s.id), string_agg(s.verdict, ''))
+           from (select m.id, min(m.verdict) from unnest(p_ids, verdicts) m (id, verdict) group by m.id
+                 having every(m.verdict <> "outbox".inbox_verdict('apply'))) s (id, verdict);
+    end if;
+end
+$$;
+
+-- Returns a digit for each of a broker's messages that got the verdict defer. With 1 it may wait in
+-- memory, because its key's queued messages can run or are gone. With 0 it must join the queue.
+create or replace function "outbox".inbox_draining(p_consumer text, p_references text) returns text
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+as $$
+declare
+    packed constant bytea := decode(p_references, 'hex');
+    ids constant uuid[] := "outbox".inbox_reference_ids(packed);
+    its_lane uuid;
+    held_up uuid[] := '{}';
+    digits text := '';
+begin
+    perform "outbox".inbox_authorize(p_consumer);
+    for n in 1..cardinality(ids) loop
+        its_lane := "outbox".inbox_reference_lane(packed, n);
+        if exists (select from "outbox".inbox_record_of(p_consumer, ids[n]) s where s.interrupted > 0)
+           or exists (select from "outbox".inbox_key_lanes(p_consumer, ids[n], its_lane) l,
+                             lateral "outbox".inbox_rows(p_consumer, l.lane, l.head, 1) h
+                       where h.blocked or h.due_at > clock_timestamp() and not h.alone)
+        then
+            held_up := held_up || its_lane;
+        end if;
+        digits := digits || (its_lane <> all (held_up))::integer;
+    end loop;
+    return digits;
+end
 $$;
 
 -- File: 16_inbox_queue.sql
@@ -6076,8 +6322,8 @@ $$;
 -- A step has no settings or privileges of its own, and runs with those of its caller.
 
 -- Appends a relay's batch. The outcome is ok with the verdicts of inbox_add, or nothing is appended:
--- fenced, with the newer epoch, or full, if 10,000 messages can run. An empty batch only asks, and
--- without an epoch it writes nothing.
+-- fenced, with the newer epoch, or full, if inbox_append_room finds none. An empty batch only asks,
+-- and without an epoch it writes nothing.
 create or replace function "outbox".inbox_append(
     p_consumer text, p_incarnation text, p_destination text, p_epoch bigint, p_references text,
     p_offsets bigint[], p_keys bytea[], p_payloads bytea[], p_envelopes bytea[], p_created_ms bigint[],
@@ -6093,14 +6339,12 @@ set plan_cache_mode = force_generic_plan
 set lock_timeout = '2s'
 as $$
 declare
-    runnable_max constant integer := 10000;
     packed constant bytea := decode(coalesce(p_references, ''), 'hex');
     messages constant integer := "outbox".inbox_reference_count(packed);
     -- A batch of this size is worth an update of the destination's row.
     is_large constant boolean := messages >= 100;
     is_recent boolean;
     its_room bigint;
-    scan_from timestamptz;
 begin
     if (octet_length(p_consumer) between 1 and 63) is not true then
         raise exception using errcode = '22023', message = 'consumer must be 1 to 63 bytes long';
@@ -6132,10 +6376,7 @@ begin
     end if;
     -- Counting costs as much as a large batch, so these use up the room that the last count found.
     if (is_large and is_recent and its_room > 0) is not true then
-        scan_from := "outbox".inbox_ready_from(p_consumer);
-        select runnable_max - coalesce(sum(r.size), 0) into its_room
-          from (select l.tail - l.head + 1 from "outbox".inbox_ready(p_consumer, scan_from) l
-                 where l.trouble is null limit runnable_max) r (size);
+        its_room := "outbox".inbox_append_room(p_consumer);
     end if;
     outcome := case when its_room > 0 then 'ok' else 'full' end;
     if outcome = 'ok' and messages > 0 then
@@ -6146,6 +6387,31 @@ begin
              where f.consumer = p_consumer and f.incarnation = p_incarnation and f.destination = p_destination;
         end if;
     end if;
+end
+$$;
+
+-- How many more messages the queue takes. Only a lane's first messages count, and one if it is leased.
+-- So busy keys keep no other key out, and a full queue has work for every worker. While no process
+-- reads, every message counts, and the backlog stays in the outbox.
+create or replace function "outbox".inbox_append_room(p_consumer text) returns bigint
+language plpgsql volatile
+as $$
+declare
+    runnable_max constant integer := 10000;
+    lane_counted_max constant integer := 10;
+    moment constant timestamptz := clock_timestamp();
+    scan_from constant timestamptz := "outbox".inbox_ready_from(p_consumer);
+    is_read constant boolean := exists (
+        select from "outbox".inbox_process p
+         where p.consumer = p_consumer and p.seen_at > moment - interval '5 minutes');
+    leased constant uuid[] := array(select s.lane from "outbox".inbox_leased(p_consumer, null, moment) s);
+begin
+    return runnable_max - (
+        select coalesce(sum(case when not is_read then r.size
+                                 when r.lane in (select unnest(leased)) then 1
+                                 else least(r.size, lane_counted_max) end), 0)
+          from (select l.lane, l.tail - l.head + 1 from "outbox".inbox_ready(p_consumer, scan_from) l
+                 where l.trouble is null limit runnable_max) r (lane, size));
 end
 $$;
 
@@ -6374,7 +6640,37 @@ $$;
 -- A step has no settings or privileges of its own, and runs with those of its caller.
 
 -- Renews the leases of the lanes in p_held, releases the run's other lanes, and returns up to
--- p_max_rows messages of further lanes, which it leases for 5 s. An idle call writes nothing.
+-- p_max_rows messages of further lanes, at most p_lane_rows of each. Its lanes are then leased for at
+-- least 5 s. A released lane keeps its place in line unless it advanced. An idle call writes nothing.
+create or replace function "outbox".inbox_fetch_lanes(
+    p_consumer text, p_run uuid, p_held text, p_max_rows integer, p_lane_rows integer
+)
+returns table (reference text, attempts integer, alone boolean, "partition" integer, "offset" bigint,
+               key bytea, payload bytea, envelope bytea)
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+set lock_timeout = '2s'
+as $$
+declare
+    tids tid[];
+begin
+    if (p_lane_rows >= 1) is not true then
+        raise exception using errcode = '22023', message = 'invalid number of rows for a lane',
+            hint = 'pass 1 or more';
+    end if;
+    tids := "outbox".inbox_fetch_lease(p_consumer, p_run, p_held, p_max_rows, p_lane_rows);
+    if tids <> '{}' then
+        return query select * from "outbox".inbox_jobs(tids);
+    end if;
+end
+$$;
+
+-- inbox_fetch_lanes for runtimes that set no limit for a lane. Every released lane goes to the back.
 create or replace function "outbox".inbox_fetch(p_consumer text, p_run uuid, p_held text, p_max_rows integer)
 returns table (reference text, attempts integer, alone boolean, "partition" integer, "offset" bigint,
                key bytea, payload bytea, envelope bytea)
@@ -6388,10 +6684,27 @@ set plan_cache_mode = force_generic_plan
 set lock_timeout = '2s'
 as $$
 declare
+    tids constant tid[] := "outbox".inbox_fetch_lease(p_consumer, p_run, p_held, p_max_rows, null);
+begin
+    if tids <> '{}' then
+        return query select * from "outbox".inbox_jobs(tids);
+    end if;
+end
+$$;
+
+-- Updates the run's lease, and returns the rows of its new messages. inbox_fetch passes no p_lane_rows.
+create or replace function "outbox".inbox_fetch_lease(
+    p_consumer text, p_run uuid, p_held text, p_max_rows integer, p_lane_rows integer
+) returns tid[]
+language plpgsql volatile
+as $$
+declare
     registered constant boolean := "outbox".inbox_authorize(p_consumer);
     packed constant bytea := decode(coalesce(p_held, ''), 'hex');
     moment constant timestamptz := clock_timestamp();
     scan_from constant timestamptz := "outbox".inbox_ready_from(p_consumer);
+    -- Runtimes rely on 5 s. The rest saves most renewals of a process that polls.
+    lease constant interval := '5.5 seconds';
     held uuid[] := '{}';
     own record;
     finished uuid[] := '{}';
@@ -6412,28 +6725,29 @@ begin
         finished := array(select unnest(own.lanes) except select unnest(held));
     end if;
     if finished <> '{}' then
-        perform "outbox".inbox_review(p_consumer, finished, true);
+        perform "outbox".inbox_review(p_consumer, finished, p_lane_rows is null);
     end if;
     if p_max_rows > 0 then
         select t.tids, t.lanes into tids, taken
-          from "outbox".inbox_take(p_consumer, registered, p_run, held, scan_from, least(p_max_rows, 4096)) t;
+          from "outbox".inbox_take_lanes(p_consumer, registered, p_run, held, scan_from,
+                                         least(p_max_rows, 4096), p_lane_rows) t;
     end if;
     if taken <> '{}' or finished <> '{}' or held <> '{}'
-       and (cardinality(own.lanes) = cardinality(held) and own.ends_at > moment + interval '4.5 seconds') is not true
+       and (cardinality(own.lanes) = cardinality(held) and own.ends_at > moment + interval '5 seconds') is not true
     then
         with replaced as (
             delete from "outbox".inbox_lease s
              where s.consumer = p_consumer and s.ends_at = own.ends_at and s.run = p_run)
         insert into "outbox".inbox_lease
-        values (p_consumer, clock_timestamp() + interval '5 seconds', p_run, held || taken,
+        values (p_consumer, clock_timestamp() + lease, p_run, held || taken,
                 least(moment - interval '3 seconds',
                       (select l.ready_at from "outbox".inbox_ready(p_consumer, scan_from) l limit 1)));
     end if;
     if pg_current_xact_id_if_assigned() is not null then
         -- A crash of the database may undo all of this.
         perform set_config('synchronous_commit', 'off', true), "outbox".inbox_limit_idle();
-        return query select * from "outbox".inbox_jobs(tids);
     end if;
+    return tids;
 end
 $$;
 
@@ -6461,17 +6775,37 @@ begin
 end
 $$;
 
+-- The messages in these rows, as runtimes get them.
+create or replace function "outbox".inbox_jobs(p_tids tid[])
+returns table (reference text, attempts integer, alone boolean, "partition" integer, "offset" bigint,
+               key bytea, payload bytea, envelope bytea)
+language sql stable
+as $$
+    select d.* from unnest(p_tids) t (tid), lateral (
+           select encode(uuid_send(d.message_id) || uuid_send(d.copy) || uuid_send(d.lane), 'hex'),
+                  d.attempts, d.alone, d."partition", d."offset", d.key, d.payload, d.envelope
+             from "outbox".inbox_deferred d where d.ctid = t.tid offset 0) d
+$$;
+
+-- File: 16_inbox_queue_pick.sql
+
+-- How a fetch chooses its messages. These steps run with their caller's settings and privileges.
+
 -- Picks up to p_rows messages and about 16 MiB from the lanes that are not p_held or leased by
 -- another run. Retries get half of that first, and whatever the other lanes leave.
-create or replace function "outbox".inbox_take(
+create or replace function "outbox".inbox_take_lanes(
     p_consumer text, p_registered boolean, p_run uuid, p_held uuid[], p_from timestamptz, p_rows integer,
-    out tids tid[], out lanes uuid[]
+    p_lane_rows integer, out tids tid[], out lanes uuid[]
 )
 language plpgsql volatile
 as $$
 declare
     moment constant timestamptz := clock_timestamp();
     busy uuid[] := p_held || array(select s.lane from "outbox".inbox_leased(p_consumer, p_run, moment) s);
+    -- A process with slow handlers asks for one row at a time, which must starve neither kind.
+    retry_rows constant integer :=
+        case when p_rows = 1 and p_lane_rows is not null then round(random()) else p_rows / 2 end;
+    lane_rows integer;
     room_bytes bigint := 16777216;
     room integer;
     ready integer;
@@ -6485,13 +6819,14 @@ begin
              where d.consumer = p_consumer and d.due_at <= moment order by d.due_at limit 1)
       into tids, lanes, ready, has_retries;
     for pass in 1..3 loop
-        room := case pass when 1 then p_rows / 2 else p_rows - cardinality(tids) end;
+        room := case pass when 1 then retry_rows else p_rows - cardinality(tids) end;
         continue when (room > 0 and case pass when 1 then has_retries and ready > 0
                                               when 2 then ready > 0 else has_retries end) is not true;
-        -- Even a single lane leaves half of the room, so that a slow key does not fill a process.
+        -- Without p_lane_rows a single lane leaves half of the room, or a slow key would fill a process.
+        lane_rows := case when p_lane_rows is null then greatest(64, room / (ready + 1))
+                          else least(p_lane_rows, greatest(64, room / greatest(ready, 1))) end;
         part := "outbox".inbox_pick(p_consumer, p_registered, pass <> 2, busy || lanes, p_from, room,
-                                    greatest(64, room / (ready + 1)),
-                                    case pass when 1 then room_bytes / 2 else room_bytes end);
+                                    lane_rows, case pass when 1 then room_bytes / 2 else room_bytes end);
         tids := tids || part.tids;
         lanes := lanes || part.lanes;
         room_bytes := room_bytes - part.bytes;
@@ -6504,6 +6839,16 @@ begin
          where t.lane not in (select s.lane from "outbox".inbox_leased(p_consumer, p_run, moment) s);
     end if;
 end
+$$;
+
+-- inbox_take_lanes without a limit for a lane.
+create or replace function "outbox".inbox_take(
+    p_consumer text, p_registered boolean, p_run uuid, p_held uuid[], p_from timestamptz, p_rows integer,
+    out tids tid[], out lanes uuid[]
+)
+language sql volatile
+as $$
+    select * from "outbox".inbox_take_lanes(p_consumer, p_registered, p_run, p_held, p_from, p_rows, null)
 $$;
 
 -- Picks messages that can run, lane by lane, from the lanes that are not p_busy. With p_retries these
@@ -6530,6 +6875,7 @@ declare
     -- Bounds the work on lanes that are empty or expired.
     misses integer := 0;
     stale uuid[] := '{}';
+    expired uuid[] := '{}';
 begin
     select '{}', '{}', 0 into tids, lanes, bytes;
     if p_retries then
@@ -6581,7 +6927,7 @@ begin
                              where e.consumer = p_consumer and e.lane = one.lane and e.position = one.position)
                        for update skip locked);
                 if found then
-                    stale := stale || one.lane;
+                    expired := expired || one.lane;
                     misses := misses + 1;
                     continue;
                 end if;
@@ -6605,9 +6951,30 @@ begin
         bytes := bytes + one.bytes;
     end loop;
     close candidates;
+    if expired <> '{}' then
+        perform "outbox".inbox_pick_expire(p_consumer, array(select unnest(expired) except select unnest(lanes)));
+        stale := stale || expired;
+    end if;
     if stale <> '{}' then
         perform "outbox".inbox_review(p_consumer, stale, false);
     end if;
+end
+$$;
+
+-- Deletes the expired ones among the next 4,096 messages of these lanes. With a small p_lane_rows,
+-- inbox_pick alone would need a fetch for each.
+create or replace function "outbox".inbox_pick_expire(p_consumer text, p_lanes uuid[]) returns void
+language plpgsql volatile
+as $$
+begin
+    delete from "outbox".inbox_deferred where ctid = any (array(
+        select d.ctid from "outbox".inbox_deferred d where d.ctid = any (array(
+               select h.tid from unnest(p_lanes) r (lane), lateral "outbox".inbox_lane_of(p_consumer, r.lane) l,
+                      lateral "outbox".inbox_rows(p_consumer, r.lane, l.head, 4096 / greatest(cardinality(p_lanes), 1)) h
+                where not h.blocked
+                  and (select e.copy = h.copy and e.expires_at <= now() from "outbox".inbox_expiry e
+                        where e.consumer = p_consumer and e.lane = r.lane and e.position = h.position)))
+           for update skip locked));
 end
 $$;
 
@@ -6659,16 +7026,189 @@ begin
 end
 $$;
 
--- The messages in these rows, as runtimes get them.
-create or replace function "outbox".inbox_jobs(p_tids tid[])
-returns table (reference text, attempts integer, alone boolean, "partition" integer, "offset" bigint,
-               key bytea, payload bytea, envelope bytea)
+-- File: 16_inbox_record.sql
+
+-- The search for a message that kills its process (consumer/README.md).
+-- A step has no settings or privileges of its own, and runs with those of its caller.
+
+-- Whether a run has begun a shutdown: one row or none.
+create or replace function "outbox".inbox_stopped(p_consumer text, p_run uuid) returns table (stopped boolean)
 language sql stable
 as $$
-    select d.* from unnest(p_tids) t (tid), lateral (
-           select encode(uuid_send(d.message_id) || uuid_send(d.copy) || uuid_send(d.lane), 'hex'),
-                  d.attempts, d.alone, d."partition", d."offset", d.key, d.payload, d.envelope
-             from "outbox".inbox_deferred d where d.ctid = t.tid offset 0) d
+    select true from "outbox".inbox_run r where r.consumer = p_consumer and r.run = p_run and r.stopped limit 1
+$$;
+
+-- Records that an attempt begins under p_suspect_limit, which is 0 for none, and returns ''. If a
+-- message has a stricter limit, it records nothing and returns each one's limit, such as '0,8,8'.
+-- Commit it in both cases. A crash of the database may lose it.
+create or replace function "outbox".inbox_record(
+    p_consumer text, p_references text, p_run uuid, p_suspect_limit integer, p_alone boolean
+) returns text
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+set lock_timeout = '2s'
+as $$
+declare
+    ids constant uuid[] := "outbox".inbox_reference_ids(decode(p_references, 'hex'));
+    limits integer[];
+begin
+    perform "outbox".inbox_authorize(p_consumer);
+    if (p_run is not null and p_suspect_limit >= 0 and p_alone is not null) is not true then
+        raise exception using errcode = '22023', message = 'invalid run, limit or flag',
+            hint = 'pass the run''s id, a limit of 0 or more, and whether the attempt runs alone';
+    end if;
+    perform set_config('synchronous_commit', 'off', true), "outbox".inbox_limit_idle();
+    perform "outbox".inbox_record_suspects(p_consumer, ids, p_run);
+    limits := array(select (select u.suspect_limit from "outbox".inbox_suspect u
+                             where u.consumer = p_consumer and u.message_id = m.id)
+                      from unnest(ids) m (id));
+    if not p_alone and coalesce(nullif(p_suspect_limit, 0), 2147483647) > any (limits) then
+        return array_to_string(limits, ',', '0');
+    end if;
+    insert into "outbox".inbox_started (consumer, message_id, run, alone)
+    select distinct p_consumer, m.id, p_run, p_alone from unnest(ids) m (id) order by 2
+        on conflict on constraint inbox_started_pkey do update
+       set run = excluded.run, alone = excluded.alone, started_at = excluded.started_at;
+    if p_suspect_limit > 0 then
+        insert into "outbox".inbox_suspect (consumer, message_id, suspect_limit)
+        select distinct p_consumer, m.id, p_suspect_limit from unnest(ids, limits) m (id, stored)
+         where m.stored is distinct from p_suspect_limit
+            on conflict on constraint inbox_suspect_pkey do update set suspect_limit = excluded.suspect_limit;
+    end if;
+    return '';
+end
+$$;
+
+-- If another run began one of these messages and did not stop, turns its records into suspects.
+create or replace function "outbox".inbox_record_suspects(p_consumer text, p_ids uuid[], p_run uuid) returns void
+language plpgsql volatile
+as $$
+declare
+    crashed uuid;
+    halved record;
+begin
+    for crashed in
+        select distinct s.run from unnest(p_ids) m (id), lateral "outbox".inbox_record_of(p_consumer, m.id) s
+         where s.run <> p_run and s.interrupted = 0
+           and not exists (select from "outbox".inbox_stopped(p_consumer, s.run))
+         order by s.run
+    loop
+        -- Workers that arrive together each convert a part. They count before they lock anything,
+        -- so that all get the same limits.
+        halved := "outbox".inbox_record_halve(p_consumer, crashed);
+        -- The run may be alive. If its handler commits during this wait, nothing was interrupted.
+        perform from (select m.id from unnest(p_ids) m (id) order by m.id) m, lateral (
+                select from "outbox".inbox_started s
+                 where s.consumer = p_consumer and s.message_id = m.id and s.run = crashed
+                 limit 1 for update) s;
+        continue when not found;
+        perform "outbox".inbox_record_convert(p_consumer, crashed, halved.ids, halved.limits);
+    end loop;
+end
+$$;
+
+-- Returns the messages that a run had begun, and the next limit of each: half as many as ran under
+-- the same limit. It is 0 where nothing is left to halve.
+create or replace function "outbox".inbox_record_halve(
+    p_consumer text, p_run uuid, out ids uuid[], out limits integer[]
+)
+language plpgsql volatile
+as $$
+begin
+    with begun as materialized (
+        select s.message_id, s.alone,
+               (select u.suspect_limit from "outbox".inbox_suspect u
+                 where u.consumer = p_consumer and u.message_id = s.message_id) as old_limit
+          from "outbox".inbox_started s
+         where s.consumer = p_consumer and s.run = p_run and s.interrupted = 0
+           and not exists (select from "outbox".inbox_applied(p_consumer, s.message_id)))
+    select array_agg(h.id), array_agg(h.new_limit) into ids, limits
+      from (select b.message_id, case
+                       when b.alone or count(*) over () = 1 then 0
+                       else least((count(*) over (partition by b.old_limit) + 1) / 2, b.old_limit - 1) end
+              from begun b) h (id, new_limit);
+end
+$$;
+
+-- Replaces a run's records by these limits. For the limit 0 it marks the record as interrupted.
+create or replace function "outbox".inbox_record_convert(
+    p_consumer text, p_run uuid, p_ids uuid[], p_limits integer[]
+) returns void
+language plpgsql volatile
+as $$
+begin
+    with locked as materialized (
+        select s.ctid as tid, m.id, m.new_limit from unnest(p_ids, p_limits) m (id, new_limit), lateral (
+               select s.ctid from "outbox".inbox_started s
+                where s.consumer = p_consumer and s.message_id = m.id and s.run = p_run
+                  and s.interrupted = 0 limit 1 for update skip locked) s),
+    marked as (
+        update "outbox".inbox_started s set interrupted = case when s.alone then 2 else 1 end
+         where s.ctid = any (array(select l.tid from locked l where l.new_limit = 0))),
+    unlimited as (
+        delete from "outbox".inbox_suspect u
+         where u.consumer = p_consumer
+           and u.message_id = any (array(select l.id from locked l where l.new_limit = 0))),
+    ended as (
+        delete from "outbox".inbox_started s
+         where s.ctid = any (array(select l.tid from locked l where l.new_limit > 0)))
+    insert into "outbox".inbox_suspect (consumer, message_id, suspect_limit)
+    select p_consumer, l.id, l.new_limit from locked l where l.new_limit > 0
+        on conflict on constraint inbox_suspect_pkey do update
+       set suspect_limit = excluded.suspect_limit, suspected_at = excluded.suspected_at;
+end
+$$;
+
+-- Ends the records of messages with these verdicts, so that a later crash does not count against
+-- them. A message that has yet to run keeps its limit, and its record if that is interrupted.
+create or replace function "outbox".inbox_record_end(p_consumer text, p_ids uuid[], p_verdicts text) returns void
+language plpgsql volatile
+as $$
+begin
+    with given (id, is_done) as materialized (
+        select m.id, m.verdict not in ("outbox".inbox_verdict('defer'), "outbox".inbox_verdict('waiting'))
+          from unnest(p_ids, string_to_array(p_verdicts, null)) m (id, verdict)),
+    cleared as (
+        delete from "outbox".inbox_suspect where ctid = any (array(
+            select u.ctid from given g, lateral (
+                   select u.ctid from "outbox".inbox_suspect u
+                    where u.consumer = p_consumer and u.message_id = g.id and g.is_done
+                    limit 1 for update skip locked) u)))
+    delete from "outbox".inbox_started where ctid = any (array(
+        select s.ctid from given g, lateral (
+               select s.ctid from "outbox".inbox_started s
+                where s.consumer = p_consumer and s.message_id = g.id and (g.is_done or s.interrupted = 0)
+                limit 1 for update skip locked) s));
+end
+$$;
+
+-- inbox_record for runtimes that know no suspects: each message that a crash interrupted runs alone.
+create or replace function "outbox".inbox_start(
+    p_consumer text, p_references text, p_run uuid, p_alone boolean
+) returns void
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    packed constant bytea := decode(p_references, 'hex');
+    messages constant integer := "outbox".inbox_reference_count(packed);
+begin
+    perform "outbox".inbox_authorize(p_consumer);
+    perform set_config('synchronous_commit', 'off', true);
+    insert into "outbox".inbox_started as s (consumer, message_id, run, alone)
+    select distinct p_consumer, "outbox".inbox_reference_id(packed, n), p_run, p_alone
+      from generate_series(1, messages) n order by 2
+        on conflict on constraint inbox_started_pkey do update
+       set interrupted = greatest(s.interrupted, case
+               when s.run = excluded.run or exists (select from "outbox".inbox_stopped(p_consumer, s.run)) then 0
+               when s.alone then 2 else 1 end),
+           run = excluded.run, alone = excluded.alone, started_at = clock_timestamp();
+end
 $$;
 
 -- File: 16_inbox_reports.sql
@@ -6904,6 +7444,9 @@ begin
     delete from "outbox".inbox_started s where s.consumer = p_consumer and s.message_id = its_id
     returning case when p_error is null then s.interrupted end into interruption;
     interruption := coalesce(interruption, 0);
+    if p_error is not null or interruption > 0 then
+        delete from "outbox".inbox_suspect u where u.consumer = p_consumer and u.message_id = its_id;
+    end if;
     crashed := (case when not own.blocked then own.crashes else 0 end)
                + (interruption = crashed_alone)::integer;
     attempts := failures + crashed;
@@ -7110,6 +7653,102 @@ begin
         p_consumer, p_reference, p_topic, p_partition, p_offset, p_key, p_payload, p_content_type, p_headers,
         p_envelope, p_created_ms, p_attempts, p_error, p_retry_ms, p_ticket, p_max_attempts, true,
         p_block_key) r;
+end
+$$;
+
+-- File: 16_inbox_sweep.sql
+
+-- The repairs that run with each heartbeat, and with its settings and privileges.
+
+-- Repairs what was changed without these functions: a dead letter that an older release or a DELETE
+-- removed, or a message that was deferred during the upgrade. It checks 1,000 lanes from a random
+-- one on, and writes only for those that are wrong. p_since is the time of the previous call.
+create or replace function "outbox".inbox_sweep(p_consumer text, p_since timestamptz) returns void
+language plpgsql volatile
+as $$
+declare
+    lanes_max constant integer := 1000;
+    start constant uuid := gen_random_uuid();
+    ready_from constant timestamptz := "outbox".inbox_ready_from(p_consumer);
+    is_clean constant boolean := "outbox".inbox_is_clean();
+    late_from constant timestamptz :=
+        case when is_clean then '-infinity' else p_since - interval '30 seconds' end;
+    wrong uuid[];
+begin
+    -- Lanes that were committed after scans had moved past their ready_at.
+    update "outbox".inbox_lane set ready_at = clock_timestamp() where ctid = any (array(
+        select l.ctid from "outbox".inbox_lane l
+         where l.consumer = p_consumer and l.ready_at < ready_from and l.ready_at >= late_from
+         order by l.ready_at limit 10 * lanes_max for update skip locked));
+    -- The newest lease stays for its ready_from.
+    delete from "outbox".inbox_lease where ctid = any (array(
+        select s.ctid from "outbox".inbox_lease s
+         where s.consumer = p_consumer
+           and s.ends_at < (select least(n.ends_at, now()) from "outbox".inbox_lease n
+                             where n.consumer = p_consumer order by n.ends_at desc limit 1)
+           for update skip locked));
+    if not is_clean then
+        return;
+    end if;
+    wrong := "outbox".inbox_sweep_stuck_lanes(p_consumer, start, lanes_max);
+    wrong := wrong || "outbox".inbox_sweep_empty_lanes(p_consumer, start, lanes_max);
+    if wrong <> '{}' then
+        perform "outbox".inbox_review(p_consumer, wrong, false);
+    end if;
+end
+$$;
+
+-- Returns the lanes that could run but that no fetch would find, and creates their missing rows. It
+-- checks p_limit lanes after p_start, and wraps around.
+create or replace function "outbox".inbox_sweep_stuck_lanes(p_consumer text, p_start uuid, p_limit integer)
+returns uuid[]
+language plpgsql volatile
+as $$
+declare
+    wrong uuid[];
+    missing uuid[];
+begin
+    with recursive walk (lane, wrapped, n) as (
+        select p_start, false, 0
+        union all
+        select x.lane, w.wrapped or x.lane <= w.lane, w.n + 1
+          from walk w, lateral (select coalesce(
+                   (select d.lane from "outbox".inbox_deferred d
+                     where d.consumer = p_consumer and d.lane > w.lane order by d.lane limit 1),
+                   (select d.lane from "outbox".inbox_deferred d
+                     where d.consumer = p_consumer order by d.lane limit 1)) offset 0) x (lane)
+         where w.n < p_limit and x.lane is not null
+           and not (w.wrapped and (x.lane > p_start or x.lane <= w.lane)))
+    select array_agg(w.lane), array_agg(w.lane) filter (where l.head is null) into wrong, missing
+      from walk w
+      left join lateral "outbox".inbox_lane_of(p_consumer, w.lane) l on true,
+           lateral "outbox".inbox_rows(p_consumer, w.lane, l.head, 1) h
+     where w.n > 0
+       and (l.head is null or l.ready_at is null and case
+                when h.blocked then not exists (select from "outbox".inbox_blocker(p_consumer, h.message_id))
+                else h.due_at is null end);
+    if missing is not null then
+        perform "outbox".inbox_reserve(p_consumer, missing, 0);
+    end if;
+    return wrong;
+end
+$$;
+
+-- Returns the lanes whose messages were deleted, among p_limit lanes after p_start.
+create or replace function "outbox".inbox_sweep_empty_lanes(p_consumer text, p_start uuid, p_limit integer)
+returns uuid[]
+language plpgsql volatile
+as $$
+begin
+    return array(
+        select l.lane
+          from ((select l.lane, l.head from "outbox".inbox_lane l
+                  where l.consumer = p_consumer and l.lane > p_start order by l.lane)
+                union all
+                (select l.lane, l.head from "outbox".inbox_lane l
+                  where l.consumer = p_consumer and l.lane <= p_start order by l.lane)
+                limit p_limit) l
+         where not exists (select from "outbox".inbox_rows(p_consumer, l.lane, l.head, 1)));
 end
 $$;
 
@@ -8024,6 +8663,14 @@ begin
         'execute on function "outbox".message_files()',
         'execute on function "outbox".current_message_files()',
         'update on "outbox".flush_request']) g;
+    perform "outbox".grant_if('outbox_writer', 'execute on function "outbox".' || f)
+       from unnest(array[
+        'inbox_fetch_lanes(text, uuid, text, integer, integer)',
+        'inbox_run_heartbeat(text, text, uuid, text, bigint, bigint)',
+        'inbox_record(text, text, uuid, integer, boolean)',
+        'inbox_claim_recorded(text, text, integer, bigint)',
+        'inbox_peek(text, text, integer, boolean)',
+        'inbox_draining(text, text)']) f;
     perform "outbox".give_rights();
 end
 $$;
@@ -8118,7 +8765,7 @@ insert into "outbox"._additive_migrations (version, description, success, checks
 values (29, 'changes', true, decode('91b6d49250da17e98b1b4b291bec02661d28c18165eb0fe064ad87648369a22cd20212d46d321a4380785c583e692218', 'hex'), 0);
 
 insert into "outbox"._additive_migrations (version, description, success, checksum, execution_time)
-values (30, 'changes', true, decode('37e82f64db12c7f7f3ebf8081c6079330e6f8e9b9b9c55aeda7fa68162672375a2d84283ca630b80d5dede922b152bb4', 'hex'), 0);
+values (30, 'changes', true, decode('50d532617ab7a1eacc92f7eb21af0b845b949c101d152b15e1f23c1501b4ca0c1c13fba920cc87aaca1ebb140443a98e', 'hex'), 0);
 $outbox_step$),
 (1, $outbox_step$
 -- The outbox is a log; destinations are cursors over it; exceptions are rows.
@@ -19225,6 +19872,26 @@ $outbox_step$),
 (30, $outbox_step$
 -- A relay sets this sequence to force a flush of the WAL. Its value means nothing.
 create sequence if not exists "outbox".flush_request;
+
+create table if not exists "outbox".inbox_run (
+    consumer   text        collate "C" not null,
+    run        uuid        not null,
+    instance   text        collate "C" not null,
+    started_at timestamptz not null,
+    seen_at    timestamptz not null,
+    silent_at  timestamptz not null,
+    stopped    boolean     not null,
+    crashed_at timestamptz,
+    constraint inbox_run_pkey primary key (consumer, run)
+) with (fillfactor = 50);
+
+create table if not exists "outbox".inbox_suspect (
+    consumer      text        collate "C" not null,
+    message_id    uuid        not null,
+    suspect_limit integer     not null,
+    suspected_at  timestamptz not null default clock_timestamp(),
+    constraint inbox_suspect_pkey primary key (consumer, message_id)
+);
 -- Generated by `cargo xtask schema` from migrations/schema/postgres.
 
 create or replace function "outbox".message_files() returns oid[]
@@ -19504,7 +20171,8 @@ declare
     ids uuid[];
     lanes uuid[];
     -- Each message is either new or a duplicate, so the insert into the inbox decides.
-    is_plain boolean := false;
+    is_plain boolean;
+    is_interrupted boolean := false;
     verdicts text;
     ignored text;
 begin
@@ -19527,14 +20195,21 @@ begin
         lanes[n] := "outbox".inbox_reference_lane(packed, n);
     end loop;
 
-    if p_attempts is null and not p_started then
+    if p_started then
+        is_interrupted := exists (
+            select from unnest(ids) m (id), lateral "outbox".inbox_record_of(p_consumer, m.id) s
+             where s.interrupted > 0);
+    end if;
+    if is_interrupted then
+        is_plain := false;
+    elsif p_attempts is null then
         -- From the broker: no key may have a queued message, and no message a dead-lettered copy.
         is_plain := not exists (
             select from generate_series(1, messages) n
              where (select k.waits from "outbox".inbox_key_waits(p_consumer, ids[n], lanes[n]) k)
                 or (select true from "outbox".inbox_final f
                      where f.consumer = p_consumer and f.message_id = ids[n] limit 1));
-    elsif messages = 1 and not p_started then
+    elsif messages = 1 then
         -- From the queue: the message must be the first of its lane.
         -- A row without an error has never failed, so no dead letter or lane needs attention.
         delete from "outbox".inbox_deferred where ctid = (
@@ -19548,7 +20223,7 @@ begin
                     order by h.position limit 1)
              order by d.message_id limit 1 for update skip locked);
         is_plain := found;
-    elsif not p_started then
+    else
         is_plain := "outbox".inbox_claim_dequeue_batch(p_consumer, ids, lanes, p_attempts);
     end if;
 
@@ -19562,9 +20237,24 @@ begin
         verdicts := case when found then "outbox".inbox_verdict('apply')
                          else "outbox".inbox_verdict('duplicate') end;
     end if;
+    if p_started then
+        perform "outbox".inbox_record_end(p_consumer, ids, verdicts);
+    end if;
     return verdicts || ' ' || coalesce(pg_current_xact_id_if_assigned()::text, '0');
 end
 $$;
+
+create or replace function "outbox".inbox_claim_recorded(
+    p_consumer text, p_references text, p_attempts integer, p_timeout_ms bigint
+) returns text
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    return "outbox".inbox_claim(p_consumer, p_references, p_attempts, true, p_timeout_ms);
+end
+$$;
+revoke all on function "outbox".inbox_claim_recorded(p_consumer text, p_references text, p_attempts integer, p_timeout_ms bigint) from public;
 
 create or replace function "outbox".inbox_claim_dequeue_batch(
     p_consumer text, p_ids uuid[], p_lanes uuid[], p_attempts integer
@@ -19646,10 +20336,6 @@ begin
         verdicts := verdicts || verdict;
         if verdict = "outbox".inbox_verdict('defer') then
             deferred_lanes := deferred_lanes || p_lanes[n];
-        elsif p_started and (p_attempts is null or verdict <> "outbox".inbox_verdict('waiting')) then
-            delete from "outbox".inbox_started s
-             where s.consumer = p_consumer and s.message_id = p_ids[n]
-               and (s.interrupted = 0 or verdict <> "outbox".inbox_verdict('waiting'));
         end if;
     end loop;
     return verdicts;
@@ -19752,6 +20438,20 @@ begin
 end
 $$;
 
+create or replace function "outbox".inbox_reference_ids(p_references bytea) returns uuid[]
+language plpgsql immutable
+as $$
+declare
+    messages constant integer := "outbox".inbox_reference_count(p_references);
+begin
+    if (messages > 0 and "outbox".inbox_references_are_complete(p_references)) is not true then
+        raise exception using errcode = '22023', message = 'a reference has 96 hex digits';
+    end if;
+    return array(select "outbox".inbox_reference_id(p_references, n) from generate_series(1, messages) n);
+end
+$$;
+revoke all on function "outbox".inbox_reference_ids(p_references bytea) from public;
+
 create or replace function "outbox".inbox_unreadable(p_consumer text) returns text
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -19766,28 +20466,6 @@ begin
               from (select d.login from "outbox".inbox_deferred d
                      where d.consumer = p_consumer limit 1000) d
              where not "outbox".inbox_may_read(d.login) limit 1);
-end
-$$;
-
-create or replace function "outbox".inbox_start(
-    p_consumer text, p_references text, p_run uuid, p_alone boolean
-) returns void
-language plpgsql volatile security definer
-set search_path = pg_catalog, pg_temp
-as $$
-declare
-    packed constant bytea := decode(p_references, 'hex');
-    messages constant integer := "outbox".inbox_reference_count(packed);
-begin
-    perform "outbox".inbox_authorize(p_consumer);
-    perform set_config('synchronous_commit', 'off', true);
-    insert into "outbox".inbox_started as s (consumer, message_id, run, alone)
-    select distinct p_consumer, "outbox".inbox_reference_id(packed, n), p_run, p_alone
-      from generate_series(1, messages) n order by 2
-        on conflict on constraint inbox_started_pkey do update
-       set interrupted = greatest(s.interrupted,
-               case when s.run = excluded.run then 0 when s.alone then 2 else 1 end),
-           run = excluded.run, alone = excluded.alone, started_at = clock_timestamp();
 end
 $$;
 
@@ -19847,6 +20525,36 @@ as $$
 $$;
 revoke all on function "outbox".inbox_held_lane(p_lanes bytea, p_n integer) from public;
 
+create or replace function "outbox".inbox_run_heartbeat(
+    p_consumer text, p_instance text, p_run uuid, p_event text, p_lost bigint, p_interval_ms bigint
+) returns boolean
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+as $$
+declare
+    previous timestamptz;
+begin
+    perform "outbox".inbox_authorize(p_consumer);
+    if (p_event in ('start', 'alive', 'progress', 'stopping', 'stop') and octet_length(p_instance) <= 63
+        and p_run is not null and p_lost >= 0 and p_interval_ms >= 0) is not true
+    then
+        raise exception using errcode = '22023', message = 'invalid event, instance, run, count or interval',
+            hint = 'the events are start, alive, progress, stopping and stop, and an instance has at '
+                   'most 63 bytes';
+    end if;
+    previous := "outbox".inbox_heartbeat_lock(p_consumer, p_instance);
+    perform "outbox".inbox_heartbeat_record_run(p_consumer, p_instance, p_run, p_event, p_interval_ms);
+    perform "outbox".inbox_heartbeat_finish(p_consumer, p_instance, p_event, p_lost, previous);
+    return "outbox".inbox_heartbeat_is_careful(p_consumer, p_run);
+end
+$$;
+revoke all on function "outbox".inbox_run_heartbeat(p_consumer text, p_instance text, p_run uuid, p_event text, p_lost bigint, p_interval_ms bigint) from public;
+
 create or replace function "outbox".inbox_heartbeat(
     p_consumer text, p_instance text, p_event text, p_lost bigint
 ) returns boolean
@@ -19859,10 +20567,7 @@ set jit = off
 set plan_cache_mode = force_generic_plan
 as $$
 declare
-    inherited integer;
-    scan_from constant timestamptz := "outbox".inbox_ready_from(p_consumer);
-    previous constant timestamptz := (select p.seen_at from "outbox".inbox_process p
-                                       where p.consumer = p_consumer and p.instance = p_instance);
+    previous timestamptz;
 begin
     perform "outbox".inbox_authorize(p_consumer);
     if (p_event in ('start', 'alive', 'progress', 'stop') and octet_length(p_instance) <= 63
@@ -19871,82 +20576,102 @@ begin
         raise exception using errcode = '22023', message = 'invalid event, instance or count',
             hint = 'the events are start, alive, progress and stop, and an instance has at most 63 bytes';
     end if;
-    inherited := "outbox".inbox_heartbeat_detect_crashes(p_consumer, p_instance, p_event);
-    perform "outbox".inbox_heartbeat_record(p_consumer, p_instance, p_event, p_lost, inherited);
-    if p_event = 'start' then
-        perform "outbox".inbox_heartbeat_prune(p_consumer);
-    elsif p_event = 'stop' then
-        -- Its last report would keep ageing. The lack of reports shows that no process reads.
-        update "outbox".inbox_consumer c set waits_since = null
-         where c.consumer = p_consumer and c.instance = p_instance;
-    end if;
-    perform "outbox".inbox_sweep(p_consumer, coalesce(previous, now()));
-    perform "outbox".inbox_heartbeat_report_age(p_consumer, p_instance, scan_from);
-    perform "outbox".inbox_heartbeat_report_count(p_consumer, p_instance, scan_from);
+    previous := "outbox".inbox_heartbeat_lock(p_consumer, p_instance);
+    update "outbox".inbox_process p
+       set restarts = p.restarts + (p_event = 'start' and p.running)::integer,
+           crashed_at = case when p_event = 'start' and p.running then clock_timestamp()
+                             else p.crashed_at end,
+           running = p_event <> 'stop', seen_at = clock_timestamp()
+     where p.consumer = p_consumer and p.instance = p_instance;
+    perform "outbox".inbox_heartbeat_finish(p_consumer, p_instance, p_event, p_lost, previous);
     return exists (select from "outbox".inbox_process p
                     where p.consumer = p_consumer
                       and p.crashed_at > clock_timestamp() - interval '3 minutes');
 end
 $$;
 
-create or replace function "outbox".inbox_heartbeat_detect_crashes(
-    p_consumer text, p_instance text, p_event text
-) returns integer
+create or replace function "outbox".inbox_heartbeat_lock(p_consumer text, p_instance text) returns timestamptz
 language plpgsql volatile
 as $$
 declare
-    inherited integer;
+    previous timestamptz;
 begin
-    with silent as (
-        select p.instance, p.restarts from "outbox".inbox_process p
-         where p.consumer = p_consumer and p.instance <> p_instance and p.running
-           and p.seen_at < clock_timestamp() - interval '1 minute'
-           for update skip locked),
-    ended as (
-        update "outbox".inbox_process p
-           set running = false, crashed_at = clock_timestamp(),
-               restarts = case when p_event = 'start' then 0 else p.restarts end
-          from silent s where p.consumer = p_consumer and p.instance = s.instance)
-    select max(s.restarts) + 1 into inherited from silent s;
-    return inherited;
+    perform "outbox".inbox_limit_idle();
+    -- This locks an existing row without writing it.
+    insert into "outbox".inbox_process (consumer, instance) values (p_consumer, p_instance)
+        on conflict on constraint inbox_process_pkey do update set lost = 0 where false;
+    select p.seen_at into previous from "outbox".inbox_process p
+     where p.consumer = p_consumer and p.instance = p_instance;
+    return previous;
 end
 $$;
-revoke all on function "outbox".inbox_heartbeat_detect_crashes(p_consumer text, p_instance text, p_event text) from public;
+revoke all on function "outbox".inbox_heartbeat_lock(p_consumer text, p_instance text) from public;
 
-create or replace function "outbox".inbox_heartbeat_record(
-    p_consumer text, p_instance text, p_event text, p_lost bigint, p_inherited integer
+create or replace function "outbox".inbox_heartbeat_finish(
+    p_consumer text, p_instance text, p_event text, p_lost bigint, p_previous timestamptz
 ) returns void
 language plpgsql volatile
 as $$
+declare
+    scan_from constant timestamptz := "outbox".inbox_ready_from(p_consumer);
+    inherited constant integer := "outbox".inbox_heartbeat_detect_crashes(p_consumer, p_event);
 begin
-    insert into "outbox".inbox_process (consumer, instance) values (p_consumer, p_instance)
-        on conflict on constraint inbox_process_pkey do nothing;
     update "outbox".inbox_process p
-       set restarts = case p_event
-               when 'start' then greatest(p.restarts + p.running::integer, p_inherited)
-               when 'alive' then p.restarts else 0 end,
-           crashed_at = case when p_event = 'start' and p.running then clock_timestamp()
-                             else p.crashed_at end,
+       set restarts = case p_event when 'start' then greatest(p.restarts, inherited)
+                                   when 'alive' then p.restarts else 0 end,
            lost = case when p.lost_at > clock_timestamp() - interval '1 day' then p.lost else 0 end
                   + least(p_lost, 1e15),
-           lost_at = case when p_lost > 0 then clock_timestamp() else p.lost_at end,
-           running = p_event <> 'stop', seen_at = clock_timestamp()
+           lost_at = case when p_lost > 0 then clock_timestamp() else p.lost_at end
      where p.consumer = p_consumer and p.instance = p_instance;
+    if p_event = 'stopping' then
+        -- A SIGKILL may follow soon.
+        return;
+    elsif p_event = 'start' then
+        perform "outbox".inbox_heartbeat_prune(p_consumer);
+    end if;
+    perform "outbox".inbox_sweep(p_consumer, p_previous);
+    -- Another run of the instance may hold the report while it waits for this heartbeat.
+    perform from "outbox".inbox_consumer c
+      where c.consumer = p_consumer and c.instance = p_instance for update skip locked;
+    if not found then
+        return;
+    elsif p_event = 'stop' then
+        -- Its last report would keep ageing. The lack of reports shows that no process reads.
+        update "outbox".inbox_consumer c set waits_since = null
+         where c.consumer = p_consumer and c.instance = p_instance;
+    end if;
+    perform "outbox".inbox_heartbeat_report_age(p_consumer, p_instance, scan_from);
+    perform "outbox".inbox_heartbeat_report_count(p_consumer, p_instance, scan_from);
 end
 $$;
-revoke all on function "outbox".inbox_heartbeat_record(p_consumer text, p_instance text, p_event text, p_lost bigint, p_inherited integer) from public;
+revoke all on function "outbox".inbox_heartbeat_finish(p_consumer text, p_instance text, p_event text, p_lost bigint, p_previous timestamptz) from public;
 
 create or replace function "outbox".inbox_heartbeat_prune(p_consumer text) returns void
 language plpgsql volatile
 as $$
+declare
+    day_ago constant timestamptz := clock_timestamp() - interval '1 day';
 begin
     delete from "outbox".inbox_process where ctid = any (array(
         select p.ctid from "outbox".inbox_process p
-         where p.consumer = p_consumer and p.seen_at < clock_timestamp() - interval '1 day'
-           and not p.running for update skip locked));
+         where p.consumer = p_consumer and p.seen_at < day_ago and not p.running for update skip locked));
+    delete from "outbox".inbox_suspect where ctid = any (array(
+        select u.ctid from "outbox".inbox_suspect u
+         where u.consumer = p_consumer and u.suspected_at < day_ago for update skip locked));
+    -- Without its row, the records of a stopped run would look like those of a crash.
+    with ended as (
+        delete from "outbox".inbox_run where ctid = any (array(
+            select r.ctid from "outbox".inbox_run r
+             where r.consumer = p_consumer
+               and case when r.stopped then r.silent_at else r.crashed_at end
+                   < clock_timestamp() - interval '1 hour'
+               for update skip locked))
+        returning run, stopped)
     delete from "outbox".inbox_started where ctid = any (array(
         select s.ctid from "outbox".inbox_started s
-         where s.consumer = p_consumer and s.started_at < clock_timestamp() - interval '1 day'
+         where s.consumer = p_consumer
+           and (s.started_at < day_ago
+                or s.interrupted = 0 and s.run in (select e.run from ended e where e.stopped))
            for update skip locked));
 end
 $$;
@@ -19999,93 +20724,299 @@ end
 $$;
 revoke all on function "outbox".inbox_heartbeat_report_count(p_consumer text, p_instance text, p_from timestamptz) from public;
 
-create or replace function "outbox".inbox_sweep(p_consumer text, p_since timestamptz) returns void
+create or replace function "outbox".inbox_heartbeat_record_run(
+    p_consumer text, p_instance text, p_run uuid, p_event text, p_interval_ms bigint
+) returns void
 language plpgsql volatile
 as $$
 declare
-    lanes_max constant integer := 1000;
-    start constant uuid := gen_random_uuid();
-    ready_from constant timestamptz := "outbox".inbox_ready_from(p_consumer);
-    is_clean constant boolean := "outbox".inbox_is_clean();
-    late_from constant timestamptz :=
-        case when is_clean then '-infinity' else p_since - interval '30 seconds' end;
-    wrong uuid[];
+    moment constant timestamptz := clock_timestamp();
+    silence constant interval := make_interval(secs => greatest(10, 3 * least(p_interval_ms, 1e12) / 1000));
+    withdraws boolean;
+    restarted boolean := false;
 begin
-    -- Lanes that were committed after scans had moved past their ready_at.
-    update "outbox".inbox_lane set ready_at = clock_timestamp() where ctid = any (array(
-        select l.ctid from "outbox".inbox_lane l
-         where l.consumer = p_consumer and l.ready_at < ready_from and l.ready_at >= late_from
-         order by l.ready_at limit 10 * lanes_max for update skip locked));
-    -- The newest lease stays for its ready_from.
-    delete from "outbox".inbox_lease where ctid = any (array(
-        select s.ctid from "outbox".inbox_lease s
-         where s.consumer = p_consumer
-           and s.ends_at < (select least(n.ends_at, now()) from "outbox".inbox_lease n
-                             where n.consumer = p_consumer order by n.ends_at desc limit 1)
+    select r.crashed_at is not null into withdraws from "outbox".inbox_run r
+     where r.consumer = p_consumer and r.run = p_run for update;
+    if not found and p_event = 'start' then
+        update "outbox".inbox_run r set crashed_at = moment
+         where r.consumer = p_consumer and r.instance = p_instance and not r.stopped and r.crashed_at is null;
+        restarted := found or (select p.running from "outbox".inbox_process p
+                                where p.consumer = p_consumer and p.instance = p_instance);
+    end if;
+    insert into "outbox".inbox_run as r
+    values (p_consumer, p_run, p_instance, moment, moment, moment + silence, p_event in ('stopping', 'stop'))
+        on conflict on constraint inbox_run_pkey do update
+       set seen_at = moment, silent_at = excluded.silent_at, stopped = r.stopped or excluded.stopped,
+           crashed_at = null;
+    update "outbox".inbox_process p
+       set restarts = greatest(0, p.restarts + case when restarted then 1 when withdraws then -1 else 0 end),
+           crashed_at = case when restarted then moment when withdraws then r.crashed_at
+                             else greatest(p.crashed_at, r.crashed_at) end,
+           running = r.running, seen_at = moment
+      from "outbox".inbox_heartbeat_instances(p_consumer) r
+     where p.consumer = p_consumer and p.instance = p_instance and r.instance = p_instance;
+end
+$$;
+revoke all on function "outbox".inbox_heartbeat_record_run(p_consumer text, p_instance text, p_run uuid, p_event text, p_interval_ms bigint) from public;
+
+create or replace function "outbox".inbox_heartbeat_instances(p_consumer text)
+returns table (instance text, running boolean, seen_at timestamptz, crashed_at timestamptz)
+language sql stable
+as $$
+    select r.instance, bool_or(not r.stopped and r.crashed_at is null), max(r.seen_at), max(r.crashed_at)
+      from "outbox".inbox_run r where r.consumer = p_consumer group by r.instance
+$$;
+revoke all on function "outbox".inbox_heartbeat_instances(p_consumer text) from public;
+
+create or replace function "outbox".inbox_heartbeat_detect_crashes(p_consumer text, p_event text) returns integer
+language plpgsql volatile
+as $$
+declare
+    moment constant timestamptz := clock_timestamp();
+    inherited integer;
+begin
+    update "outbox".inbox_run set crashed_at = moment where ctid = any (array(
+        select r.ctid from "outbox".inbox_run r
+         where r.consumer = p_consumer and not r.stopped and r.crashed_at is null and r.silent_at < moment
            for update skip locked));
-    if not is_clean then
-        return;
-    end if;
-    wrong := "outbox".inbox_sweep_stuck_lanes(p_consumer, start, lanes_max);
-    wrong := wrong || "outbox".inbox_sweep_empty_lanes(p_consumer, start, lanes_max);
-    if wrong <> '{}' then
-        perform "outbox".inbox_review(p_consumer, wrong, false);
-    end if;
+    with runs as materialized (select * from "outbox".inbox_heartbeat_instances(p_consumer)),
+    silent as materialized (
+        select p.instance, p.restarts, coalesce(r.crashed_at, moment) as crashed_at
+          from "outbox".inbox_process p left join runs r on (r.instance, r.seen_at) = (p.instance, p.seen_at)
+         where p.consumer = p_consumer and p.running
+           and coalesce(not r.running, p.seen_at < moment - interval '1 minute')
+           for update of p skip locked),
+    ended as (
+        update "outbox".inbox_process p
+           set running = false, crashed_at = s.crashed_at,
+               restarts = case when p_event = 'start' then 0 else p.restarts end
+          from silent s where p.consumer = p_consumer and p.instance = s.instance)
+    select max(s.restarts) + 1 into inherited from silent s;
+    return inherited;
 end
 $$;
+revoke all on function "outbox".inbox_heartbeat_detect_crashes(p_consumer text, p_event text) from public;
 
-create or replace function "outbox".inbox_sweep_stuck_lanes(p_consumer text, p_start uuid, p_limit integer)
-returns uuid[]
+create or replace function "outbox".inbox_heartbeat_is_careful(p_consumer text, p_run uuid) returns boolean
 language plpgsql volatile
 as $$
 declare
-    wrong uuid[];
-    missing uuid[];
+    in_a_row constant interval := '15 minutes';
+    -- The latest first. Crashes that were noticed together count as one.
+    crashes constant timestamptz[] := array(
+        select r.crashed_at from "outbox".inbox_run r where r.consumer = p_consumer and r.crashed_at is not null
+        union
+        select p.crashed_at from "outbox".inbox_process p where p.consumer = p_consumer and p.crashed_at is not null
+        order by 1 desc limit 3);
+    since constant timestamptz := greatest(crashes[1], (
+        select r.started_at from "outbox".inbox_run r
+         where r.consumer = p_consumer and r.run = p_run and r.started_at < crashes[1] + in_a_row));
+    lasts constant interval := case
+        when (crashes[1] - crashes[2] < in_a_row) is not true then interval '15 seconds'
+        when (crashes[2] - crashes[3] < in_a_row) is not true then interval '30 seconds'
+        else interval '3 minutes' end;
 begin
-    with recursive walk (lane, wrapped, n) as (
-        select p_start, false, 0
-        union all
-        select x.lane, w.wrapped or x.lane <= w.lane, w.n + 1
-          from walk w, lateral (select coalesce(
-                   (select d.lane from "outbox".inbox_deferred d
-                     where d.consumer = p_consumer and d.lane > w.lane order by d.lane limit 1),
-                   (select d.lane from "outbox".inbox_deferred d
-                     where d.consumer = p_consumer order by d.lane limit 1)) offset 0) x (lane)
-         where w.n < p_limit and x.lane is not null
-           and not (w.wrapped and (x.lane > p_start or x.lane <= w.lane)))
-    select array_agg(w.lane), array_agg(w.lane) filter (where l.head is null) into wrong, missing
-      from walk w
-      left join lateral "outbox".inbox_lane_of(p_consumer, w.lane) l on true,
-           lateral "outbox".inbox_rows(p_consumer, w.lane, l.head, 1) h
-     where w.n > 0
-       and (l.head is null or l.ready_at is null and case
-                when h.blocked then not exists (select from "outbox".inbox_blocker(p_consumer, h.message_id))
-                else h.due_at is null end);
-    if missing is not null then
-        perform "outbox".inbox_reserve(p_consumer, missing, 0);
-    end if;
-    return wrong;
+    return (clock_timestamp() < since + lasts) is true;
 end
 $$;
-revoke all on function "outbox".inbox_sweep_stuck_lanes(p_consumer text, p_start uuid, p_limit integer) from public;
+revoke all on function "outbox".inbox_heartbeat_is_careful(p_consumer text, p_run uuid) from public;
 
-create or replace function "outbox".inbox_sweep_empty_lanes(p_consumer text, p_start uuid, p_limit integer)
-returns uuid[]
+create or replace function "outbox".inbox_record_of(p_consumer text, p_id uuid)
+returns table (run uuid, interrupted smallint)
+language sql stable
+as $$
+    select s.run, s.interrupted from "outbox".inbox_started s
+     where s.consumer = p_consumer and s.message_id = p_id limit 1
+$$;
+revoke all on function "outbox".inbox_record_of(p_consumer text, p_id uuid) from public;
+
+create or replace function "outbox".inbox_key_lanes(p_consumer text, p_id uuid, p_lane uuid)
+returns table (lane uuid, head bigint)
+language sql stable
+as $$
+    select l.lane, l.head from "outbox".inbox_lane l
+     where l.consumer = p_consumer and l.lane
+           between case when p_lane = p_id then p_lane else (left(p_lane::text, 19) || '0000000000000000')::uuid end
+               and case when p_lane = p_id then p_lane else (left(p_lane::text, 19) || 'ffffffffffffffff')::uuid end
+     order by l.lane offset 0
+$$;
+revoke all on function "outbox".inbox_key_lanes(p_consumer text, p_id uuid, p_lane uuid) from public;
+
+create or replace function "outbox".inbox_review(p_consumer text, p_lanes uuid[], p_requeue boolean)
+returns void
+language plpgsql volatile
+as $$
+declare
+    moment constant timestamptz := clock_timestamp();
+    locked tid[];
+    markers tid[];
+    released uuid[];
+begin
+    locked := array(
+        select l.ctid from (select distinct unnest(p_lanes)) r (lane), lateral (
+               select l.ctid from "outbox".inbox_lane l
+                where l.consumer = p_consumer and l.lane = r.lane limit 1 for update skip locked) l);
+    -- A statement of its own, which sees every message that was added before the locks.
+    with found as materialized (
+        select l.ctid as tid, l.lane, h.position as head,
+               case when h.blocked or h.due_at > moment and not h.alone then null
+                    when h.due_at is not null then l.ready_at
+                    when p_requeue or h.position > l.head then moment
+                    else coalesce(l.ready_at, moment) end as ready_at,
+               case when h.blocked then 'blocked' when h.due_at is null then null
+                    when h.position = l.head and l.trouble <> 'blocked' then l.trouble
+                    else 'retrying' end as trouble,
+               case when h.blocked is not true then null
+                    when not exists (select from "outbox".inbox_blocker(p_consumer, h.message_id)) then h.tid end as marker
+          from "outbox".inbox_lane l left join lateral "outbox".inbox_rows(p_consumer, l.lane, l.head, 1) h on true
+         where l.ctid = any (locked)),
+    emptied as (
+        delete from "outbox".inbox_lane l
+         where l.ctid = any (array(select f.tid from found f where f.head is null))),
+    changed as (
+        update "outbox".inbox_lane l
+           set head = f.head, ready_at = f.ready_at, trouble = f.trouble,
+               trouble_since = case when (l.head, l.trouble) = (f.head, f.trouble) then l.trouble_since
+                                    when f.trouble is not null then moment end
+          from found f
+         where l.ctid = f.tid and f.head is not null
+           and (l.head, l.ready_at, l.trouble) is distinct from (f.head, f.ready_at, f.trouble))
+    select array_agg(f.marker) into markers from found f where f.marker is not null;
+    if exists (select from "outbox".inbox_expiry e where e.consumer = p_consumer) then
+        delete from "outbox".inbox_expiry where ctid = any (array(
+            select e.ctid from unnest(p_lanes) r (lane), lateral (
+                   select e.ctid from "outbox".inbox_expiry e
+                    where e.consumer = p_consumer and e.lane = r.lane
+                      and e.position < coalesce((select l.head from "outbox".inbox_lane_of(p_consumer, r.lane) l),
+                                                9223372036854775807)
+                      for update skip locked) e));
+    end if;
+    if markers is not null then
+        with deleted as (
+            delete from "outbox".inbox_deferred where ctid = any (array(
+                select d.ctid from "outbox".inbox_deferred d
+                 where d.ctid = any (markers) and d.blocked for update skip locked))
+            returning lane)
+        select array_agg(x.lane) into released from deleted x;
+        if released is not null then
+            perform "outbox".inbox_review(p_consumer, released, p_requeue);
+        end if;
+    end if;
+end
+$$;
+
+create or replace function "outbox".inbox_peek(
+    p_consumer text, p_references text, p_attempts integer, p_recorded boolean
+) returns text
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+as $$
+declare
+    packed constant bytea := decode(p_references, 'hex');
+    ids constant uuid[] := "outbox".inbox_reference_ids(packed);
+    verdicts text;
+begin
+    perform "outbox".inbox_authorize(p_consumer);
+    if p_attempts is null and "outbox".inbox_peek_all_new(p_consumer, packed, ids) then
+        return repeat("outbox".inbox_verdict('apply'), cardinality(ids));
+    end if;
+    -- The claim itself decides every other case, and is rolled back.
+    begin
+        verdicts := split_part("outbox".inbox_claim(p_consumer, p_references, p_attempts, p_recorded, 0), ' ', 1);
+        raise sqlstate 'P0002';
+    exception when no_data_found then
+        null;
+    end;
+    perform set_config('synchronous_commit', 'off', true);
+    if verdicts <> repeat("outbox".inbox_verdict('apply'), cardinality(ids)) then
+        perform "outbox".inbox_peek_skip(p_consumer, ids, verdicts, p_attempts is not null, p_recorded);
+    end if;
+    return verdicts;
+end
+$$;
+revoke all on function "outbox".inbox_peek(p_consumer text, p_references text, p_attempts integer, p_recorded boolean) from public;
+
+create or replace function "outbox".inbox_peek_all_new(p_consumer text, p_references bytea, p_ids uuid[])
+returns boolean
 language plpgsql volatile
 as $$
 begin
-    return array(
-        select l.lane
-          from ((select l.lane, l.head from "outbox".inbox_lane l
-                  where l.consumer = p_consumer and l.lane > p_start order by l.lane)
-                union all
-                (select l.lane, l.head from "outbox".inbox_lane l
-                  where l.consumer = p_consumer and l.lane <= p_start order by l.lane)
-                limit p_limit) l
-         where not exists (select from "outbox".inbox_rows(p_consumer, l.lane, l.head, 1)));
+    return cardinality(p_ids) = (
+        select count(distinct m.id)
+          from (select p_ids[n], "outbox".inbox_reference_lane(p_references, n)
+                  from generate_series(1, cardinality(p_ids)) n offset 0) m (id, lane)
+         where ((select true from "outbox".inbox_applied(p_consumer, m.id))
+                or (select k.waits from "outbox".inbox_key_waits(p_consumer, m.id, m.lane) k)
+                or (select s.interrupted > 0 from "outbox".inbox_record_of(p_consumer, m.id) s)
+                or (select true from "outbox".inbox_final f
+                     where f.consumer = p_consumer and f.message_id = m.id limit 1)) is not true);
 end
 $$;
-revoke all on function "outbox".inbox_sweep_empty_lanes(p_consumer text, p_start uuid, p_limit integer) from public;
+revoke all on function "outbox".inbox_peek_all_new(p_consumer text, p_references bytea, p_ids uuid[]) from public;
+
+create or replace function "outbox".inbox_peek_skip(
+    p_consumer text, p_ids uuid[], p_verdicts text, p_queued boolean, p_recorded boolean
+) returns void
+language plpgsql volatile
+as $$
+declare
+    verdicts constant text[] := string_to_array(p_verdicts, null);
+begin
+    perform "outbox".inbox_limit_idle();
+    if p_queued then
+        delete from "outbox".inbox_deferred where ctid = any (array(
+            select d.ctid from unnest(array_positions(verdicts, "outbox".inbox_verdict('duplicate'))) n, lateral (
+                   select d.ctid from "outbox".inbox_deferred d
+                    where d.consumer = p_consumer and d.message_id between p_ids[n] and p_ids[n]
+                    order by d.message_id limit 1 for update skip locked) d));
+    end if;
+    if p_recorded then
+        -- A batch may contain a message twice.
+        perform "outbox".inbox_record_end(p_consumer, array_agg(s.id), string_agg(s.verdict, ''))
+           from (select m.id, min(m.verdict) from unnest(p_ids, verdicts) m (id, verdict) group by m.id
+                 having every(m.verdict <> "outbox".inbox_verdict('apply'))) s (id, verdict);
+    end if;
+end
+$$;
+revoke all on function "outbox".inbox_peek_skip(p_consumer text, p_ids uuid[], p_verdicts text, p_queued boolean, p_recorded boolean) from public;
+
+create or replace function "outbox".inbox_draining(p_consumer text, p_references text) returns text
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+as $$
+declare
+    packed constant bytea := decode(p_references, 'hex');
+    ids constant uuid[] := "outbox".inbox_reference_ids(packed);
+    its_lane uuid;
+    held_up uuid[] := '{}';
+    digits text := '';
+begin
+    perform "outbox".inbox_authorize(p_consumer);
+    for n in 1..cardinality(ids) loop
+        its_lane := "outbox".inbox_reference_lane(packed, n);
+        if exists (select from "outbox".inbox_record_of(p_consumer, ids[n]) s where s.interrupted > 0)
+           or exists (select from "outbox".inbox_key_lanes(p_consumer, ids[n], its_lane) l,
+                             lateral "outbox".inbox_rows(p_consumer, l.lane, l.head, 1) h
+                       where h.blocked or h.due_at > clock_timestamp() and not h.alone)
+        then
+            held_up := held_up || its_lane;
+        end if;
+        digits := digits || (its_lane <> all (held_up))::integer;
+    end loop;
+    return digits;
+end
+$$;
+revoke all on function "outbox".inbox_draining(p_consumer text, p_references text) from public;
 
 create or replace function "outbox".inbox_redrive(
     p_letters bigint[], p_payloads bytea[] default null, p_headers jsonb[] default null
@@ -20236,14 +21167,12 @@ set plan_cache_mode = force_generic_plan
 set lock_timeout = '2s'
 as $$
 declare
-    runnable_max constant integer := 10000;
     packed constant bytea := decode(coalesce(p_references, ''), 'hex');
     messages constant integer := "outbox".inbox_reference_count(packed);
     -- A batch of this size is worth an update of the destination's row.
     is_large constant boolean := messages >= 100;
     is_recent boolean;
     its_room bigint;
-    scan_from timestamptz;
 begin
     if (octet_length(p_consumer) between 1 and 63) is not true then
         raise exception using errcode = '22023', message = 'consumer must be 1 to 63 bytes long';
@@ -20275,10 +21204,7 @@ begin
     end if;
     -- Counting costs as much as a large batch, so these use up the room that the last count found.
     if (is_large and is_recent and its_room > 0) is not true then
-        scan_from := "outbox".inbox_ready_from(p_consumer);
-        select runnable_max - coalesce(sum(r.size), 0) into its_room
-          from (select l.tail - l.head + 1 from "outbox".inbox_ready(p_consumer, scan_from) l
-                 where l.trouble is null limit runnable_max) r (size);
+        its_room := "outbox".inbox_append_room(p_consumer);
     end if;
     outcome := case when its_room > 0 then 'ok' else 'full' end;
     if outcome = 'ok' and messages > 0 then
@@ -20291,6 +21217,29 @@ begin
     end if;
 end
 $$;
+
+create or replace function "outbox".inbox_append_room(p_consumer text) returns bigint
+language plpgsql volatile
+as $$
+declare
+    runnable_max constant integer := 10000;
+    lane_counted_max constant integer := 10;
+    moment constant timestamptz := clock_timestamp();
+    scan_from constant timestamptz := "outbox".inbox_ready_from(p_consumer);
+    is_read constant boolean := exists (
+        select from "outbox".inbox_process p
+         where p.consumer = p_consumer and p.seen_at > moment - interval '5 minutes');
+    leased constant uuid[] := array(select s.lane from "outbox".inbox_leased(p_consumer, null, moment) s);
+begin
+    return runnable_max - (
+        select coalesce(sum(case when not is_read then r.size
+                                 when r.lane in (select unnest(leased)) then 1
+                                 else least(r.size, lane_counted_max) end), 0)
+          from (select l.lane, l.tail - l.head + 1 from "outbox".inbox_ready(p_consumer, scan_from) l
+                 where l.trouble is null limit runnable_max) r (lane, size));
+end
+$$;
+revoke all on function "outbox".inbox_append_room(p_consumer text) from public;
 
 create or replace function "outbox".inbox_add(
     p_consumer text, p_references bytea, p_partitions integer[], p_offsets bigint[], p_keys bytea[],
@@ -20501,6 +21450,35 @@ end
 $$;
 revoke all on function "outbox".inbox_add_expiries(p_consumer text, p_copies uuid[], p_lanes uuid[], p_expires_ms bigint[], p_verdicts text[], p_positions bigint[]) from public;
 
+create or replace function "outbox".inbox_fetch_lanes(
+    p_consumer text, p_run uuid, p_held text, p_max_rows integer, p_lane_rows integer
+)
+returns table (reference text, attempts integer, alone boolean, "partition" integer, "offset" bigint,
+               key bytea, payload bytea, envelope bytea)
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+set lock_timeout = '2s'
+as $$
+declare
+    tids tid[];
+begin
+    if (p_lane_rows >= 1) is not true then
+        raise exception using errcode = '22023', message = 'invalid number of rows for a lane',
+            hint = 'pass 1 or more';
+    end if;
+    tids := "outbox".inbox_fetch_lease(p_consumer, p_run, p_held, p_max_rows, p_lane_rows);
+    if tids <> '{}' then
+        return query select * from "outbox".inbox_jobs(tids);
+    end if;
+end
+$$;
+revoke all on function "outbox".inbox_fetch_lanes(p_consumer text, p_run uuid, p_held text, p_max_rows integer, p_lane_rows integer) from public;
+
 create or replace function "outbox".inbox_fetch(p_consumer text, p_run uuid, p_held text, p_max_rows integer)
 returns table (reference text, attempts integer, alone boolean, "partition" integer, "offset" bigint,
                key bytea, payload bytea, envelope bytea)
@@ -20514,10 +21492,26 @@ set plan_cache_mode = force_generic_plan
 set lock_timeout = '2s'
 as $$
 declare
+    tids constant tid[] := "outbox".inbox_fetch_lease(p_consumer, p_run, p_held, p_max_rows, null);
+begin
+    if tids <> '{}' then
+        return query select * from "outbox".inbox_jobs(tids);
+    end if;
+end
+$$;
+
+create or replace function "outbox".inbox_fetch_lease(
+    p_consumer text, p_run uuid, p_held text, p_max_rows integer, p_lane_rows integer
+) returns tid[]
+language plpgsql volatile
+as $$
+declare
     registered constant boolean := "outbox".inbox_authorize(p_consumer);
     packed constant bytea := decode(coalesce(p_held, ''), 'hex');
     moment constant timestamptz := clock_timestamp();
     scan_from constant timestamptz := "outbox".inbox_ready_from(p_consumer);
+    -- Runtimes rely on 5 s. The rest saves most renewals of a process that polls.
+    lease constant interval := '5.5 seconds';
     held uuid[] := '{}';
     own record;
     finished uuid[] := '{}';
@@ -20538,29 +21532,89 @@ begin
         finished := array(select unnest(own.lanes) except select unnest(held));
     end if;
     if finished <> '{}' then
-        perform "outbox".inbox_review(p_consumer, finished, true);
+        perform "outbox".inbox_review(p_consumer, finished, p_lane_rows is null);
     end if;
     if p_max_rows > 0 then
         select t.tids, t.lanes into tids, taken
-          from "outbox".inbox_take(p_consumer, registered, p_run, held, scan_from, least(p_max_rows, 4096)) t;
+          from "outbox".inbox_take_lanes(p_consumer, registered, p_run, held, scan_from,
+                                         least(p_max_rows, 4096), p_lane_rows) t;
     end if;
     if taken <> '{}' or finished <> '{}' or held <> '{}'
-       and (cardinality(own.lanes) = cardinality(held) and own.ends_at > moment + interval '4.5 seconds') is not true
+       and (cardinality(own.lanes) = cardinality(held) and own.ends_at > moment + interval '5 seconds') is not true
     then
         with replaced as (
             delete from "outbox".inbox_lease s
              where s.consumer = p_consumer and s.ends_at = own.ends_at and s.run = p_run)
         insert into "outbox".inbox_lease
-        values (p_consumer, clock_timestamp() + interval '5 seconds', p_run, held || taken,
+        values (p_consumer, clock_timestamp() + lease, p_run, held || taken,
                 least(moment - interval '3 seconds',
                       (select l.ready_at from "outbox".inbox_ready(p_consumer, scan_from) l limit 1)));
     end if;
     if pg_current_xact_id_if_assigned() is not null then
         -- A crash of the database may undo all of this.
         perform set_config('synchronous_commit', 'off', true), "outbox".inbox_limit_idle();
-        return query select * from "outbox".inbox_jobs(tids);
+    end if;
+    return tids;
+end
+$$;
+revoke all on function "outbox".inbox_fetch_lease(p_consumer text, p_run uuid, p_held text, p_max_rows integer, p_lane_rows integer) from public;
+
+create or replace function "outbox".inbox_take_lanes(
+    p_consumer text, p_registered boolean, p_run uuid, p_held uuid[], p_from timestamptz, p_rows integer,
+    p_lane_rows integer, out tids tid[], out lanes uuid[]
+)
+language plpgsql volatile
+as $$
+declare
+    moment constant timestamptz := clock_timestamp();
+    busy uuid[] := p_held || array(select s.lane from "outbox".inbox_leased(p_consumer, p_run, moment) s);
+    -- A process with slow handlers asks for one row at a time, which must starve neither kind.
+    retry_rows constant integer :=
+        case when p_rows = 1 and p_lane_rows is not null then round(random()) else p_rows / 2 end;
+    lane_rows integer;
+    room_bytes bigint := 16777216;
+    room integer;
+    ready integer;
+    has_retries boolean;
+    part record;
+begin
+    select '{}'::tid[], '{}'::uuid[],
+           (select count(*) from (select from "outbox".inbox_ready(p_consumer, p_from) l
+                                   where l.lane not in (select unnest(busy)) limit p_rows / 64 + 1) r),
+           (select true from "outbox".inbox_deferred d
+             where d.consumer = p_consumer and d.due_at <= moment order by d.due_at limit 1)
+      into tids, lanes, ready, has_retries;
+    for pass in 1..3 loop
+        room := case pass when 1 then retry_rows else p_rows - cardinality(tids) end;
+        continue when (room > 0 and case pass when 1 then has_retries and ready > 0
+                                              when 2 then ready > 0 else has_retries end) is not true;
+        -- Without p_lane_rows a single lane leaves half of the room, or a slow key would fill a process.
+        lane_rows := case when p_lane_rows is null then greatest(64, room / (ready + 1))
+                          else least(p_lane_rows, greatest(64, room / greatest(ready, 1))) end;
+        part := "outbox".inbox_pick(p_consumer, p_registered, pass <> 2, busy || lanes, p_from, room,
+                                    lane_rows, case pass when 1 then room_bytes / 2 else room_bytes end);
+        tids := tids || part.tids;
+        lanes := lanes || part.lanes;
+        room_bytes := room_bytes - part.bytes;
+    end loop;
+    -- Another process may have committed its lease, and so unlocked its lanes, during the scan.
+    if tids <> '{}' then
+        select coalesce(array_agg(t.tid order by t.n), '{}'), coalesce(array_agg(distinct t.lane), '{}')
+          into tids, lanes
+          from unnest(tids, lanes) with ordinality t (tid, lane, n)
+         where t.lane not in (select s.lane from "outbox".inbox_leased(p_consumer, p_run, moment) s);
     end if;
 end
+$$;
+revoke all on function "outbox".inbox_take_lanes(p_consumer text, p_registered boolean, p_run uuid, p_held uuid[], p_from timestamptz, p_rows integer, p_lane_rows integer, out tids tid[], out lanes uuid[]) from public;
+
+create or replace function "outbox".inbox_take(
+    p_consumer text, p_registered boolean, p_run uuid, p_held uuid[], p_from timestamptz, p_rows integer,
+    out tids tid[], out lanes uuid[]
+)
+language sql volatile
+as $$
+    select * from "outbox".inbox_take_lanes(p_consumer, p_registered, p_run, p_held, p_from, p_rows, null)
 $$;
 
 create or replace function "outbox".inbox_pick(
@@ -20582,6 +21636,7 @@ declare
     -- Bounds the work on lanes that are empty or expired.
     misses integer := 0;
     stale uuid[] := '{}';
+    expired uuid[] := '{}';
 begin
     select '{}', '{}', 0 into tids, lanes, bytes;
     if p_retries then
@@ -20633,7 +21688,7 @@ begin
                              where e.consumer = p_consumer and e.lane = one.lane and e.position = one.position)
                        for update skip locked);
                 if found then
-                    stale := stale || one.lane;
+                    expired := expired || one.lane;
                     misses := misses + 1;
                     continue;
                 end if;
@@ -20657,11 +21712,31 @@ begin
         bytes := bytes + one.bytes;
     end loop;
     close candidates;
+    if expired <> '{}' then
+        perform "outbox".inbox_pick_expire(p_consumer, array(select unnest(expired) except select unnest(lanes)));
+        stale := stale || expired;
+    end if;
     if stale <> '{}' then
         perform "outbox".inbox_review(p_consumer, stale, false);
     end if;
 end
 $$;
+
+create or replace function "outbox".inbox_pick_expire(p_consumer text, p_lanes uuid[]) returns void
+language plpgsql volatile
+as $$
+begin
+    delete from "outbox".inbox_deferred where ctid = any (array(
+        select d.ctid from "outbox".inbox_deferred d where d.ctid = any (array(
+               select h.tid from unnest(p_lanes) r (lane), lateral "outbox".inbox_lane_of(p_consumer, r.lane) l,
+                      lateral "outbox".inbox_rows(p_consumer, r.lane, l.head, 4096 / greatest(cardinality(p_lanes), 1)) h
+                where not h.blocked
+                  and (select e.copy = h.copy and e.expires_at <= now() from "outbox".inbox_expiry e
+                        where e.consumer = p_consumer and e.lane = r.lane and e.position = h.position)))
+           for update skip locked));
+end
+$$;
+revoke all on function "outbox".inbox_pick_expire(p_consumer text, p_lanes uuid[]) from public;
 
 create or replace function "outbox".inbox_pick_retries(
     p_consumer text, p_registered boolean, p_busy uuid[], p_now timestamptz
@@ -20709,6 +21784,181 @@ begin
 end
 $$;
 revoke all on function "outbox".inbox_pick_ready(p_consumer text, p_registered boolean, p_busy uuid[], p_from timestamptz, p_lane_rows integer) from public;
+
+create or replace function "outbox".inbox_stopped(p_consumer text, p_run uuid) returns table (stopped boolean)
+language sql stable
+as $$
+    select true from "outbox".inbox_run r where r.consumer = p_consumer and r.run = p_run and r.stopped limit 1
+$$;
+revoke all on function "outbox".inbox_stopped(p_consumer text, p_run uuid) from public;
+
+create or replace function "outbox".inbox_record(
+    p_consumer text, p_references text, p_run uuid, p_suspect_limit integer, p_alone boolean
+) returns text
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+set lock_timeout = '2s'
+as $$
+declare
+    ids constant uuid[] := "outbox".inbox_reference_ids(decode(p_references, 'hex'));
+    limits integer[];
+begin
+    perform "outbox".inbox_authorize(p_consumer);
+    if (p_run is not null and p_suspect_limit >= 0 and p_alone is not null) is not true then
+        raise exception using errcode = '22023', message = 'invalid run, limit or flag',
+            hint = 'pass the run''s id, a limit of 0 or more, and whether the attempt runs alone';
+    end if;
+    perform set_config('synchronous_commit', 'off', true), "outbox".inbox_limit_idle();
+    perform "outbox".inbox_record_suspects(p_consumer, ids, p_run);
+    limits := array(select (select u.suspect_limit from "outbox".inbox_suspect u
+                             where u.consumer = p_consumer and u.message_id = m.id)
+                      from unnest(ids) m (id));
+    if not p_alone and coalesce(nullif(p_suspect_limit, 0), 2147483647) > any (limits) then
+        return array_to_string(limits, ',', '0');
+    end if;
+    insert into "outbox".inbox_started (consumer, message_id, run, alone)
+    select distinct p_consumer, m.id, p_run, p_alone from unnest(ids) m (id) order by 2
+        on conflict on constraint inbox_started_pkey do update
+       set run = excluded.run, alone = excluded.alone, started_at = excluded.started_at;
+    if p_suspect_limit > 0 then
+        insert into "outbox".inbox_suspect (consumer, message_id, suspect_limit)
+        select distinct p_consumer, m.id, p_suspect_limit from unnest(ids, limits) m (id, stored)
+         where m.stored is distinct from p_suspect_limit
+            on conflict on constraint inbox_suspect_pkey do update set suspect_limit = excluded.suspect_limit;
+    end if;
+    return '';
+end
+$$;
+revoke all on function "outbox".inbox_record(p_consumer text, p_references text, p_run uuid, p_suspect_limit integer, p_alone boolean) from public;
+
+create or replace function "outbox".inbox_record_suspects(p_consumer text, p_ids uuid[], p_run uuid) returns void
+language plpgsql volatile
+as $$
+declare
+    crashed uuid;
+    halved record;
+begin
+    for crashed in
+        select distinct s.run from unnest(p_ids) m (id), lateral "outbox".inbox_record_of(p_consumer, m.id) s
+         where s.run <> p_run and s.interrupted = 0
+           and not exists (select from "outbox".inbox_stopped(p_consumer, s.run))
+         order by s.run
+    loop
+        -- Workers that arrive together each convert a part. They count before they lock anything,
+        -- so that all get the same limits.
+        halved := "outbox".inbox_record_halve(p_consumer, crashed);
+        -- The run may be alive. If its handler commits during this wait, nothing was interrupted.
+        perform from (select m.id from unnest(p_ids) m (id) order by m.id) m, lateral (
+                select from "outbox".inbox_started s
+                 where s.consumer = p_consumer and s.message_id = m.id and s.run = crashed
+                 limit 1 for update) s;
+        continue when not found;
+        perform "outbox".inbox_record_convert(p_consumer, crashed, halved.ids, halved.limits);
+    end loop;
+end
+$$;
+revoke all on function "outbox".inbox_record_suspects(p_consumer text, p_ids uuid[], p_run uuid) from public;
+
+create or replace function "outbox".inbox_record_halve(
+    p_consumer text, p_run uuid, out ids uuid[], out limits integer[]
+)
+language plpgsql volatile
+as $$
+begin
+    with begun as materialized (
+        select s.message_id, s.alone,
+               (select u.suspect_limit from "outbox".inbox_suspect u
+                 where u.consumer = p_consumer and u.message_id = s.message_id) as old_limit
+          from "outbox".inbox_started s
+         where s.consumer = p_consumer and s.run = p_run and s.interrupted = 0
+           and not exists (select from "outbox".inbox_applied(p_consumer, s.message_id)))
+    select array_agg(h.id), array_agg(h.new_limit) into ids, limits
+      from (select b.message_id, case
+                       when b.alone or count(*) over () = 1 then 0
+                       else least((count(*) over (partition by b.old_limit) + 1) / 2, b.old_limit - 1) end
+              from begun b) h (id, new_limit);
+end
+$$;
+revoke all on function "outbox".inbox_record_halve(p_consumer text, p_run uuid, out ids uuid[], out limits integer[]) from public;
+
+create or replace function "outbox".inbox_record_convert(
+    p_consumer text, p_run uuid, p_ids uuid[], p_limits integer[]
+) returns void
+language plpgsql volatile
+as $$
+begin
+    with locked as materialized (
+        select s.ctid as tid, m.id, m.new_limit from unnest(p_ids, p_limits) m (id, new_limit), lateral (
+               select s.ctid from "outbox".inbox_started s
+                where s.consumer = p_consumer and s.message_id = m.id and s.run = p_run
+                  and s.interrupted = 0 limit 1 for update skip locked) s),
+    marked as (
+        update "outbox".inbox_started s set interrupted = case when s.alone then 2 else 1 end
+         where s.ctid = any (array(select l.tid from locked l where l.new_limit = 0))),
+    unlimited as (
+        delete from "outbox".inbox_suspect u
+         where u.consumer = p_consumer
+           and u.message_id = any (array(select l.id from locked l where l.new_limit = 0))),
+    ended as (
+        delete from "outbox".inbox_started s
+         where s.ctid = any (array(select l.tid from locked l where l.new_limit > 0)))
+    insert into "outbox".inbox_suspect (consumer, message_id, suspect_limit)
+    select p_consumer, l.id, l.new_limit from locked l where l.new_limit > 0
+        on conflict on constraint inbox_suspect_pkey do update
+       set suspect_limit = excluded.suspect_limit, suspected_at = excluded.suspected_at;
+end
+$$;
+revoke all on function "outbox".inbox_record_convert(p_consumer text, p_run uuid, p_ids uuid[], p_limits integer[]) from public;
+
+create or replace function "outbox".inbox_record_end(p_consumer text, p_ids uuid[], p_verdicts text) returns void
+language plpgsql volatile
+as $$
+begin
+    with given (id, is_done) as materialized (
+        select m.id, m.verdict not in ("outbox".inbox_verdict('defer'), "outbox".inbox_verdict('waiting'))
+          from unnest(p_ids, string_to_array(p_verdicts, null)) m (id, verdict)),
+    cleared as (
+        delete from "outbox".inbox_suspect where ctid = any (array(
+            select u.ctid from given g, lateral (
+                   select u.ctid from "outbox".inbox_suspect u
+                    where u.consumer = p_consumer and u.message_id = g.id and g.is_done
+                    limit 1 for update skip locked) u)))
+    delete from "outbox".inbox_started where ctid = any (array(
+        select s.ctid from given g, lateral (
+               select s.ctid from "outbox".inbox_started s
+                where s.consumer = p_consumer and s.message_id = g.id and (g.is_done or s.interrupted = 0)
+                limit 1 for update skip locked) s));
+end
+$$;
+revoke all on function "outbox".inbox_record_end(p_consumer text, p_ids uuid[], p_verdicts text) from public;
+
+create or replace function "outbox".inbox_start(
+    p_consumer text, p_references text, p_run uuid, p_alone boolean
+) returns void
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    packed constant bytea := decode(p_references, 'hex');
+    messages constant integer := "outbox".inbox_reference_count(packed);
+begin
+    perform "outbox".inbox_authorize(p_consumer);
+    perform set_config('synchronous_commit', 'off', true);
+    insert into "outbox".inbox_started as s (consumer, message_id, run, alone)
+    select distinct p_consumer, "outbox".inbox_reference_id(packed, n), p_run, p_alone
+      from generate_series(1, messages) n order by 2
+        on conflict on constraint inbox_started_pkey do update
+       set interrupted = greatest(s.interrupted, case
+               when s.run = excluded.run or exists (select from "outbox".inbox_stopped(p_consumer, s.run)) then 0
+               when s.alone then 2 else 1 end),
+           run = excluded.run, alone = excluded.alone, started_at = clock_timestamp();
+end
+$$;
 
 create or replace function "outbox".report_consumer(consumer text, waits_since timestamptz default null,
     waiting bigint default null, instance text default '') returns void
@@ -20885,6 +22135,9 @@ begin
     delete from "outbox".inbox_started s where s.consumer = p_consumer and s.message_id = its_id
     returning case when p_error is null then s.interrupted end into interruption;
     interruption := coalesce(interruption, 0);
+    if p_error is not null or interruption > 0 then
+        delete from "outbox".inbox_suspect u where u.consumer = p_consumer and u.message_id = its_id;
+    end if;
     crashed := (case when not own.blocked then own.crashes else 0 end)
                + (interruption = crashed_alone)::integer;
     attempts := failures + crashed;
@@ -21070,6 +22323,94 @@ begin
 end
 $$;
 revoke all on function "outbox".inbox_requeue_update_lane(p_consumer text, p_lane uuid, p_position bigint, p_is_first boolean, p_trouble text, p_since timestamptz) from public;
+
+create or replace function "outbox".inbox_sweep(p_consumer text, p_since timestamptz) returns void
+language plpgsql volatile
+as $$
+declare
+    lanes_max constant integer := 1000;
+    start constant uuid := gen_random_uuid();
+    ready_from constant timestamptz := "outbox".inbox_ready_from(p_consumer);
+    is_clean constant boolean := "outbox".inbox_is_clean();
+    late_from constant timestamptz :=
+        case when is_clean then '-infinity' else p_since - interval '30 seconds' end;
+    wrong uuid[];
+begin
+    -- Lanes that were committed after scans had moved past their ready_at.
+    update "outbox".inbox_lane set ready_at = clock_timestamp() where ctid = any (array(
+        select l.ctid from "outbox".inbox_lane l
+         where l.consumer = p_consumer and l.ready_at < ready_from and l.ready_at >= late_from
+         order by l.ready_at limit 10 * lanes_max for update skip locked));
+    -- The newest lease stays for its ready_from.
+    delete from "outbox".inbox_lease where ctid = any (array(
+        select s.ctid from "outbox".inbox_lease s
+         where s.consumer = p_consumer
+           and s.ends_at < (select least(n.ends_at, now()) from "outbox".inbox_lease n
+                             where n.consumer = p_consumer order by n.ends_at desc limit 1)
+           for update skip locked));
+    if not is_clean then
+        return;
+    end if;
+    wrong := "outbox".inbox_sweep_stuck_lanes(p_consumer, start, lanes_max);
+    wrong := wrong || "outbox".inbox_sweep_empty_lanes(p_consumer, start, lanes_max);
+    if wrong <> '{}' then
+        perform "outbox".inbox_review(p_consumer, wrong, false);
+    end if;
+end
+$$;
+
+create or replace function "outbox".inbox_sweep_stuck_lanes(p_consumer text, p_start uuid, p_limit integer)
+returns uuid[]
+language plpgsql volatile
+as $$
+declare
+    wrong uuid[];
+    missing uuid[];
+begin
+    with recursive walk (lane, wrapped, n) as (
+        select p_start, false, 0
+        union all
+        select x.lane, w.wrapped or x.lane <= w.lane, w.n + 1
+          from walk w, lateral (select coalesce(
+                   (select d.lane from "outbox".inbox_deferred d
+                     where d.consumer = p_consumer and d.lane > w.lane order by d.lane limit 1),
+                   (select d.lane from "outbox".inbox_deferred d
+                     where d.consumer = p_consumer order by d.lane limit 1)) offset 0) x (lane)
+         where w.n < p_limit and x.lane is not null
+           and not (w.wrapped and (x.lane > p_start or x.lane <= w.lane)))
+    select array_agg(w.lane), array_agg(w.lane) filter (where l.head is null) into wrong, missing
+      from walk w
+      left join lateral "outbox".inbox_lane_of(p_consumer, w.lane) l on true,
+           lateral "outbox".inbox_rows(p_consumer, w.lane, l.head, 1) h
+     where w.n > 0
+       and (l.head is null or l.ready_at is null and case
+                when h.blocked then not exists (select from "outbox".inbox_blocker(p_consumer, h.message_id))
+                else h.due_at is null end);
+    if missing is not null then
+        perform "outbox".inbox_reserve(p_consumer, missing, 0);
+    end if;
+    return wrong;
+end
+$$;
+revoke all on function "outbox".inbox_sweep_stuck_lanes(p_consumer text, p_start uuid, p_limit integer) from public;
+
+create or replace function "outbox".inbox_sweep_empty_lanes(p_consumer text, p_start uuid, p_limit integer)
+returns uuid[]
+language plpgsql volatile
+as $$
+begin
+    return array(
+        select l.lane
+          from ((select l.lane, l.head from "outbox".inbox_lane l
+                  where l.consumer = p_consumer and l.lane > p_start order by l.lane)
+                union all
+                (select l.lane, l.head from "outbox".inbox_lane l
+                  where l.consumer = p_consumer and l.lane <= p_start order by l.lane)
+                limit p_limit) l
+         where not exists (select from "outbox".inbox_rows(p_consumer, l.lane, l.head, 1)));
+end
+$$;
+revoke all on function "outbox".inbox_sweep_empty_lanes(p_consumer text, p_start uuid, p_limit integer) from public;
 
 create or replace function "outbox".erase_inbox_rows(row_consumers text[], ids uuid[], letters bigint[]) returns void
 language plpgsql volatile
@@ -21322,6 +22663,14 @@ begin
         'execute on function "outbox".message_files()',
         'execute on function "outbox".current_message_files()',
         'update on "outbox".flush_request']) g;
+    perform "outbox".grant_if('outbox_writer', 'execute on function "outbox".' || f)
+       from unnest(array[
+        'inbox_fetch_lanes(text, uuid, text, integer, integer)',
+        'inbox_run_heartbeat(text, text, uuid, text, bigint, bigint)',
+        'inbox_record(text, text, uuid, integer, boolean)',
+        'inbox_claim_recorded(text, text, integer, bigint)',
+        'inbox_peek(text, text, integer, boolean)',
+        'inbox_draining(text, text)']) f;
     perform "outbox".own_all();
 end
 $$;
@@ -21340,8 +22689,9 @@ begin
                                   'inbox_add_unblock', 'inbox_reference_copy', 'inbox_reference_count',
                                   'inbox_reference_id', 'inbox_reference_lane', 'inbox_verdict']),
               ('inbox_claim_one', array['inbox_verdict']),
-              ('inbox_pick', array['inbox_pick_ready', 'inbox_pick_retries']),
-              ('inbox_sweep', array['inbox_sweep_empty_lanes', 'inbox_sweep_stuck_lanes'])) f (name, steps)
+              ('inbox_pick', array['inbox_pick_expire', 'inbox_pick_ready', 'inbox_pick_retries']),
+              ('inbox_sweep', array['inbox_sweep_empty_lanes', 'inbox_sweep_stuck_lanes']),
+              ('inbox_take', array['inbox_take_lanes'])) f (name, steps)
           join pg_proc p on p.proname = f.name and p.pronamespace = '"outbox"'::regnamespace,
                aclexplode(p.proacl) a, unnest(f.steps) step
          where a.grantee <> p.proowner
@@ -21352,7 +22702,7 @@ end
 $$;
 
 insert into "outbox"._additive_migrations (version, description, success, checksum, execution_time)
-values (30, 'changes', true, decode('37e82f64db12c7f7f3ebf8081c6079330e6f8e9b9b9c55aeda7fa68162672375a2d84283ca630b80d5dede922b152bb4', 'hex'), 0);
+values (30, 'changes', true, decode('50d532617ab7a1eacc92f7eb21af0b845b949c101d152b15e1f23c1501b4ca0c1c13fba920cc87aaca1ebb140443a98e', 'hex'), 0);
 $outbox_step$)
     ) s(version, statements)
      where case installed when 0 then s.version = 0 else s.version > installed end order by s.version

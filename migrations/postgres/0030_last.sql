@@ -13,8 +13,9 @@ begin
                                   'inbox_add_unblock', 'inbox_reference_copy', 'inbox_reference_count',
                                   'inbox_reference_id', 'inbox_reference_lane', 'inbox_verdict']),
               ('inbox_claim_one', array['inbox_verdict']),
-              ('inbox_pick', array['inbox_pick_ready', 'inbox_pick_retries']),
-              ('inbox_sweep', array['inbox_sweep_empty_lanes', 'inbox_sweep_stuck_lanes'])) f (name, steps)
+              ('inbox_pick', array['inbox_pick_expire', 'inbox_pick_ready', 'inbox_pick_retries']),
+              ('inbox_sweep', array['inbox_sweep_empty_lanes', 'inbox_sweep_stuck_lanes']),
+              ('inbox_take', array['inbox_take_lanes'])) f (name, steps)
           join pg_proc p on p.proname = f.name and p.pronamespace = '{schema_in_text}'::regnamespace,
                aclexplode(p.proacl) a, unnest(f.steps) step
          where a.grantee <> p.proowner

@@ -26,8 +26,10 @@ begin
               ('{operator}', 'execute on function', '{inbox_redrive,inbox_release}'),
               ('{relay}', 'execute on function', '{inbox_append}'),
               ('{writer}', 'execute on function',
-               '{inbox_check,inbox_claim,inbox_defer,inbox_due,inbox_fetch,inbox_heartbeat,inbox_identify,'
-               'inbox_requeue,inbox_start,inbox_unreadable,inbox_verify,prune_inbox,report_consumer}')
+               '{inbox_check,inbox_claim,inbox_claim_recorded,inbox_defer,inbox_draining,inbox_due,'
+               'inbox_fetch,inbox_fetch_lanes,inbox_heartbeat,inbox_identify,inbox_peek,inbox_record,'
+               'inbox_requeue,inbox_run_heartbeat,inbox_start,inbox_unreadable,inbox_verify,prune_inbox,'
+               'report_consumer}')
           ) o (roles, privilege, objects), unnest(o.roles::text[]) r, unnest(o.objects::text[]) n
          where to_regrole('outbox_' || r) is not null
     loop

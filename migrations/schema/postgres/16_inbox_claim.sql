@@ -9,7 +9,7 @@
 --   waiting  it is in inbox_deferred
 --
 -- p_attempts is null for messages from the broker. For those from the queue, it is the number that
--- came with them. p_started says that inbox_start was called. Unless the session has a timeout, the
+-- came with them. p_started says that the attempt is recorded. Unless the session has a timeout, the
 -- server cancels a statement a second after p_timeout_ms, when the runtime's own has fired. It also
 -- ends the transaction of a frozen process. A message that another transaction holds fails the call
 -- after 2 s, so that it keeps no worker waiting.
@@ -33,7 +33,8 @@ declare
     ids uuid[];
     lanes uuid[];
     -- Each message is either new or a duplicate, so the insert into the inbox decides.
-    is_plain boolean := false;
+    is_plain boolean;
+    is_interrupted boolean := false;
     verdicts text;
     ignored text;
 begin
@@ -56,14 +57,21 @@ begin
         lanes[n] := {schema}.inbox_reference_lane(packed, n);
     end loop;
 
-    if p_attempts is null and not p_started then
+    if p_started then
+        is_interrupted := exists (
+            select from unnest(ids) m (id), lateral {schema}.inbox_record_of(p_consumer, m.id) s
+             where s.interrupted > 0);
+    end if;
+    if is_interrupted then
+        is_plain := false;
+    elsif p_attempts is null then
         -- From the broker: no key may have a queued message, and no message a dead-lettered copy.
         is_plain := not exists (
             select from generate_series(1, messages) n
              where (select k.waits from {schema}.inbox_key_waits(p_consumer, ids[n], lanes[n]) k)
                 or (select true from {schema}.inbox_final f
                      where f.consumer = p_consumer and f.message_id = ids[n] limit 1));
-    elsif messages = 1 and not p_started then
+    elsif messages = 1 then
         -- From the queue: the message must be the first of its lane.
         -- A row without an error has never failed, so no dead letter or lane needs attention.
         delete from {schema}.inbox_deferred where ctid = (
@@ -77,7 +85,7 @@ begin
                     order by h.position limit 1)
              order by d.message_id limit 1 for update skip locked);
         is_plain := found;
-    elsif not p_started then
+    else
         is_plain := {schema}.inbox_claim_dequeue_batch(p_consumer, ids, lanes, p_attempts);
     end if;
 
@@ -91,7 +99,22 @@ begin
         verdicts := case when found then {schema}.inbox_verdict('apply')
                          else {schema}.inbox_verdict('duplicate') end;
     end if;
+    if p_started then
+        perform {schema}.inbox_record_end(p_consumer, ids, verdicts);
+    end if;
     return verdicts || ' ' || coalesce(pg_current_xact_id_if_assigned()::text, '0');
+end
+$$;
+
+-- inbox_claim after inbox_record. MySQL needs a procedure for this, and runtimes use one name for both.
+create or replace function {schema}.inbox_claim_recorded(
+    p_consumer text, p_references text, p_attempts integer, p_timeout_ms bigint
+) returns text
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    return {schema}.inbox_claim(p_consumer, p_references, p_attempts, true, p_timeout_ms);
 end
 $$;
 
@@ -157,7 +180,7 @@ begin
 end
 $$;
 
--- Returns the verdicts of messages that need a check each, and ends their records in inbox_started.
+-- Returns the verdicts of messages that need a check each.
 create or replace function {schema}.inbox_claim_each(
     p_consumer text, p_references bytea, p_ids uuid[], p_lanes uuid[], p_attempts integer,
     p_started boolean
@@ -177,10 +200,6 @@ begin
         verdicts := verdicts || verdict;
         if verdict = {schema}.inbox_verdict('defer') then
             deferred_lanes := deferred_lanes || p_lanes[n];
-        elsif p_started and (p_attempts is null or verdict <> {schema}.inbox_verdict('waiting')) then
-            delete from {schema}.inbox_started s
-             where s.consumer = p_consumer and s.message_id = p_ids[n]
-               and (s.interrupted = 0 or verdict <> {schema}.inbox_verdict('waiting'));
         end if;
     end loop;
     return verdicts;

@@ -24,6 +24,20 @@ begin
 end
 $$;
 
+-- The ids in a batch's references, which it validates.
+create or replace function {schema}.inbox_reference_ids(p_references bytea) returns uuid[]
+language plpgsql immutable
+as $$
+declare
+    messages constant integer := {schema}.inbox_reference_count(p_references);
+begin
+    if (messages > 0 and {schema}.inbox_references_are_complete(p_references)) is not true then
+        raise exception using errcode = '22023', message = 'a reference has 96 hex digits';
+    end if;
+    return array(select {schema}.inbox_reference_id(p_references, n) from generate_series(1, messages) n);
+end
+$$;
+
 -- Whether this login may read what `p_login` deferred for an unregistered consumer. Writers must
 -- not read each other's messages.
 create or replace function {schema}.inbox_may_read(p_login text) returns boolean
@@ -112,28 +126,5 @@ begin
         (select d.created_at from {schema}.inbox_queued(p_consumer, p_id) d),
         clock_timestamp());
     return case when created > known then other else p_id end;
-end
-$$;
-
--- Records that attempts begin. Commit it before they do. A crash of the database may lose it.
-create or replace function {schema}.inbox_start(
-    p_consumer text, p_references text, p_run uuid, p_alone boolean
-) returns void
-language plpgsql volatile security definer
-set search_path = pg_catalog, pg_temp
-as $$
-declare
-    packed constant bytea := decode(p_references, 'hex');
-    messages constant integer := {schema}.inbox_reference_count(packed);
-begin
-    perform {schema}.inbox_authorize(p_consumer);
-    perform set_config('synchronous_commit', 'off', true);
-    insert into {schema}.inbox_started as s (consumer, message_id, run, alone)
-    select distinct p_consumer, {schema}.inbox_reference_id(packed, n), p_run, p_alone
-      from generate_series(1, messages) n order by 2
-        on conflict on constraint inbox_started_pkey do update
-       set interrupted = greatest(s.interrupted,
-               case when s.run = excluded.run then 0 when s.alone then 2 else 1 end),
-           run = excluded.run, alone = excluded.alone, started_at = clock_timestamp();
 end
 $$;

@@ -28,6 +28,15 @@ as $$
      order by d.message_id limit 1
 $$;
 
+-- The record of a message's attempt, if it has one.
+create or replace function {schema}.inbox_record_of(p_consumer text, p_id uuid)
+returns table (run uuid, interrupted smallint)
+language sql stable
+as $$
+    select s.run, s.interrupted from {schema}.inbox_started s
+     where s.consumer = p_consumer and s.message_id = p_id limit 1
+$$;
+
 -- The first rows of a lane from a position on, or from its start if that is null.
 create or replace function {schema}.inbox_rows(p_consumer text, p_lane uuid, p_from bigint, p_rows bigint)
 returns table (tid tid, locker xid, "position" bigint, message_id uuid, copy uuid, alone boolean,
@@ -53,6 +62,18 @@ as $$
            between case when p_lane = p_id then p_lane else (left(p_lane::text, 19) || '0000000000000000')::uuid end
                and case when p_lane = p_id then p_lane else (left(p_lane::text, 19) || 'ffffffffffffffff')::uuid end
      order by d.lane, d.position limit 1
+$$;
+
+-- The rows of those lanes.
+create or replace function {schema}.inbox_key_lanes(p_consumer text, p_id uuid, p_lane uuid)
+returns table (lane uuid, head bigint)
+language sql stable
+as $$
+    select l.lane, l.head from {schema}.inbox_lane l
+     where l.consumer = p_consumer and l.lane
+           between case when p_lane = p_id then p_lane else (left(p_lane::text, 19) || '0000000000000000')::uuid end
+               and case when p_lane = p_id then p_lane else (left(p_lane::text, 19) || 'ffffffffffffffff')::uuid end
+     order by l.lane offset 0
 $$;
 
 -- The lane of a key in the store that the headers name. Null without a key or a store.
@@ -197,8 +218,8 @@ end
 $$;
 
 -- Makes the rows of lanes agree with their first messages, and releases keys whose dead letters are
--- gone or applied. With p_requeue, the lanes that can run go to the back of the line. It never
--- waits: a lane that is locked stays as it is, and is reviewed when it is next taken.
+-- gone or applied. A lane that has advanced goes to the back of the line, and with p_requeue every
+-- lane does. It never waits: a locked lane stays as it is, and is reviewed when it is next taken.
 create or replace function {schema}.inbox_review(p_consumer text, p_lanes uuid[], p_requeue boolean)
 returns void
 language plpgsql volatile
@@ -218,7 +239,8 @@ begin
         select l.ctid as tid, l.lane, h.position as head,
                case when h.blocked or h.due_at > moment and not h.alone then null
                     when h.due_at is not null then l.ready_at
-                    when p_requeue then moment else coalesce(l.ready_at, moment) end as ready_at,
+                    when p_requeue or h.position > l.head then moment
+                    else coalesce(l.ready_at, moment) end as ready_at,
                case when h.blocked then 'blocked' when h.due_at is null then null
                     when h.position = l.head and l.trouble <> 'blocked' then l.trouble
                     else 'retrying' end as trouble,

@@ -2,8 +2,8 @@
 -- A step has no settings or privileges of its own, and runs with those of its caller.
 
 -- Appends a relay's batch. The outcome is ok with the verdicts of inbox_add, or nothing is appended:
--- fenced, with the newer epoch, or full, if 10,000 messages can run. An empty batch only asks, and
--- without an epoch it writes nothing.
+-- fenced, with the newer epoch, or full, if inbox_append_room finds none. An empty batch only asks,
+-- and without an epoch it writes nothing.
 create or replace function {schema}.inbox_append(
     p_consumer text, p_incarnation text, p_destination text, p_epoch bigint, p_references text,
     p_offsets bigint[], p_keys bytea[], p_payloads bytea[], p_envelopes bytea[], p_created_ms bigint[],
@@ -19,14 +19,12 @@ set plan_cache_mode = force_generic_plan
 set lock_timeout = '2s'
 as $$
 declare
-    runnable_max constant integer := 10000;
     packed constant bytea := decode(coalesce(p_references, ''), 'hex');
     messages constant integer := {schema}.inbox_reference_count(packed);
     -- A batch of this size is worth an update of the destination's row.
     is_large constant boolean := messages >= 100;
     is_recent boolean;
     its_room bigint;
-    scan_from timestamptz;
 begin
     if (octet_length(p_consumer) between 1 and 63) is not true then
         raise exception using errcode = '22023', message = 'consumer must be 1 to 63 bytes long';
@@ -58,10 +56,7 @@ begin
     end if;
     -- Counting costs as much as a large batch, so these use up the room that the last count found.
     if (is_large and is_recent and its_room > 0) is not true then
-        scan_from := {schema}.inbox_ready_from(p_consumer);
-        select runnable_max - coalesce(sum(r.size), 0) into its_room
-          from (select l.tail - l.head + 1 from {schema}.inbox_ready(p_consumer, scan_from) l
-                 where l.trouble is null limit runnable_max) r (size);
+        its_room := {schema}.inbox_append_room(p_consumer);
     end if;
     outcome := case when its_room > 0 then 'ok' else 'full' end;
     if outcome = 'ok' and messages > 0 then
@@ -72,6 +67,31 @@ begin
              where f.consumer = p_consumer and f.incarnation = p_incarnation and f.destination = p_destination;
         end if;
     end if;
+end
+$$;
+
+-- How many more messages the queue takes. Only a lane's first messages count, and one if it is leased.
+-- So busy keys keep no other key out, and a full queue has work for every worker. While no process
+-- reads, every message counts, and the backlog stays in the outbox.
+create or replace function {schema}.inbox_append_room(p_consumer text) returns bigint
+language plpgsql volatile
+as $$
+declare
+    runnable_max constant integer := 10000;
+    lane_counted_max constant integer := 10;
+    moment constant timestamptz := clock_timestamp();
+    scan_from constant timestamptz := {schema}.inbox_ready_from(p_consumer);
+    is_read constant boolean := exists (
+        select from {schema}.inbox_process p
+         where p.consumer = p_consumer and p.seen_at > moment - interval '5 minutes');
+    leased constant uuid[] := array(select s.lane from {schema}.inbox_leased(p_consumer, null, moment) s);
+begin
+    return runnable_max - (
+        select coalesce(sum(case when not is_read then r.size
+                                 when r.lane in (select unnest(leased)) then 1
+                                 else least(r.size, lane_counted_max) end), 0)
+          from (select l.lane, l.tail - l.head + 1 from {schema}.inbox_ready(p_consumer, scan_from) l
+                 where l.trouble is null limit runnable_max) r (lane, size));
 end
 $$;
 

@@ -79,6 +79,9 @@ begin
     delete from {schema}.inbox_started s where s.consumer = p_consumer and s.message_id = its_id
     returning case when p_error is null then s.interrupted end into interruption;
     interruption := coalesce(interruption, 0);
+    if p_error is not null or interruption > 0 then
+        delete from {schema}.inbox_suspect u where u.consumer = p_consumer and u.message_id = its_id;
+    end if;
     crashed := (case when not own.blocked then own.crashes else 0 end)
                + (interruption = crashed_alone)::integer;
     attempts := failures + crashed;

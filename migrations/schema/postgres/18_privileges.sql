@@ -216,6 +216,14 @@ begin
         'execute on function {schema_in_text}.message_files()',
         'execute on function {schema_in_text}.current_message_files()',
         'update on {schema_in_text}.flush_request']) g;
+    perform {schema}.grant_if('outbox_writer', 'execute on function {schema_in_text}.' || f)
+       from unnest(array[
+        'inbox_fetch_lanes(text, uuid, text, integer, integer)',
+        'inbox_run_heartbeat(text, text, uuid, text, bigint, bigint)',
+        'inbox_record(text, text, uuid, integer, boolean)',
+        'inbox_claim_recorded(text, text, integer, bigint)',
+        'inbox_peek(text, text, integer, boolean)',
+        'inbox_draining(text, text)']) f;
     perform {schema}.give_rights();
 end
 $$;
