@@ -185,7 +185,8 @@ fn progress(status: &ConsumerStatus) -> Option<Check> {
         ),
         (None, Some(behind @ BEHIND_SECONDS..)) => (
             format!("is behind by {}", duration(behind as f64)),
-            "check its log output. If its handlers succeed, run more processes of it",
+            "check its log output. If its handlers succeed and many keys wait, add workers or \
+             processes. One busy key runs on one worker, and needs a faster or a batch handler",
         ),
         (None, _) => return None,
     };
