@@ -65,6 +65,15 @@ const MYSQL: &[MySqlMigration] = &[
         include_str!("../mysql/0005_queue.sql"),
         include_str!("../mysql/0005_timers.sql"),
     ) },
+    MySqlMigration { version: 6, description: "changes", additive: true, sql: concat!(
+        include_str!("../mysql/0006_append.sql"),
+        include_str!("../mysql/0006_claim.sql"),
+        include_str!("../mysql/0006_fetch.sql"),
+        include_str!("../mysql/0006_heartbeat.sql"),
+        include_str!("../mysql/0006_peek.sql"),
+        include_str!("../mysql/0006_record.sql"),
+        include_str!("../mysql/0006_references.sql"),
+    ) },
 ];
 
 /// The MySQL schema version that this binary is written for.
@@ -113,6 +122,13 @@ pub fn mysql_consumers() -> Vec<String> {
         include_str!("../mysql/0005_alter.sql"),
         include_str!("../mysql/0005_lanes.sql"),
         include_str!("../mysql/0005_queue.sql"),
+        include_str!("../mysql/0006_append.sql"),
+        include_str!("../mysql/0006_claim.sql"),
+        include_str!("../mysql/0006_fetch.sql"),
+        include_str!("../mysql/0006_heartbeat.sql"),
+        include_str!("../mysql/0006_peek.sql"),
+        include_str!("../mysql/0006_record.sql"),
+        include_str!("../mysql/0006_references.sql"),
     )))
 }
 

@@ -74,12 +74,13 @@ const PROCEDURES: &[(Role, &str)] = &[
         Writer,
         "enqueue enqueue_bytes enqueue_many accept dead_letter report_consumer prune_inbox \
          inbox_check inbox_identify inbox_start inbox_claim inbox_verify inbox_defer inbox_due \
-         inbox_heartbeat inbox_fetch inbox_requeue",
+         inbox_heartbeat inbox_fetch inbox_requeue inbox_fetch_lanes inbox_run_heartbeat \
+         inbox_record inbox_claim_recorded inbox_peek inbox_draining",
     ),
     (
         Relay,
         "sequence advance settle prune prune_audit prune_inbox recover note_recovery \
-         decide_prepared inbox_append",
+         decide_prepared inbox_append inbox_append_lanes",
     ),
     (Reader, "procedures replication protected inbox_queues"),
     (Operator, "restore_rows delete_orphans"),
@@ -179,6 +180,13 @@ impl Role {
             all.extend(procedures.split(' ').filter(is_there).map(grant));
         }
         all
+    }
+
+    /// Returns the procedures that are granted to this role, without those that it includes.
+    pub(crate) fn procedures(self) -> impl Iterator<Item = String> {
+        let own = PROCEDURES.iter().filter(move |(role, _)| *role == self);
+        own.flat_map(|(_, names)| names.split(' '))
+            .map(|name| format!("outbox_{name}"))
     }
 
     /// Returns the statement that lets the roles read the optional view `outbox_message_status`.

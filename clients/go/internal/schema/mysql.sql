@@ -1,4 +1,4 @@
--- The outbox schema for MySQL and MariaDB, version 5.
+-- The outbox schema for MySQL and MariaDB, version 6.
 delimiter $$
 set @outbox_client = @@character_set_client, @outbox_results = @@character_set_results,
     @outbox_collation = @@collation_connection, @outbox_mode = @@session.sql_mode$$
@@ -4336,6 +4336,952 @@ begin
 end$$
 insert ignore into outbox_migrations values (5, 'changes', true,
     'c68bb71e4334f41c0e8aca61925aee4df5dc79a793d50a2403614fa93c036e32299b2456edff5dc889cf61ed4625cd54',
+    utc_timestamp(6))$$
+create procedure if not exists outbox_inbox_append_lanes(
+    p_consumer longblob, p_incarnation longblob, p_destination longblob, p_epoch bigint,
+    p_messages longblob, p_data longblob)
+begin
+    declare messages longtext character set ascii
+        default convert(coalesce(p_messages, '[]') using ascii);
+    declare verdicts longtext character set ascii default '';
+    declare newest bigint;
+    declare is_full bool;
+    declare saved varbinary(64);
+    -- outbox_inbox_requeue locks no lane, and may take the same position or message.
+    declare exit handler for 1062 begin
+        call outbox_inbox_abort(saved);
+        signal sqlstate '40001' set mysql_errno = 1213,
+            message_text = 'a consumer changed its queue at the same time. Hint: call again';
+    end;
+    declare exit handler for sqlexception begin call outbox_inbox_abort(saved); resignal; end;
+    call outbox_check_consumer(p_consumer);
+    if (case when json_valid(messages) then json_type(messages) = 'ARRAY' end) is not true then
+        call outbox_reject('messages must be a JSON array');
+    elseif p_epoch is null and json_length(messages) > 0 then
+        call outbox_reject('epoch is null: only an empty batch needs none');
+    end if;
+    call outbox_inbox_enter(2, saved);
+    if p_epoch is not null then
+        call outbox_inbox_adopt(p_consumer);
+        call outbox_inbox_append_fence(p_consumer, p_incarnation, p_destination, p_epoch, newest);
+    end if;
+    call outbox_inbox_append_is_full(p_consumer, is_full);
+    if newest = p_epoch and not is_full and json_length(messages) > 0 then
+        call outbox_inbox_open_lanes(p_consumer, messages, p_data);
+        call outbox_inbox_insert(p_consumer, messages, p_data, verdicts);
+        update outbox_inbox_queue set appended_at = utc_timestamp(6) where consumer = p_consumer;
+    end if;
+    commit and no chain no release;
+    call outbox_inbox_leave(saved);
+    select case when newest > p_epoch then 'fenced' when is_full then 'full' else 'ok' end
+               as outcome,
+           newest as epoch, verdicts;
+end$$
+create procedure if not exists outbox_inbox_append_fence(
+    p_consumer varbinary(63), p_incarnation longblob, p_destination longblob, p_epoch bigint,
+    out newest bigint)
+begin
+    if (length(p_incarnation) <= 255 and length(p_destination) <= 255) is not true then
+        call outbox_reject('incarnation and destination must not be null or longer than 255 bytes');
+    end if;
+    select max(epoch) into newest from outbox_inbox_fence
+     where consumer = p_consumer and incarnation = p_incarnation and destination = p_destination;
+    if newest is null or newest < p_epoch then
+        replace into outbox_inbox_fence values (p_consumer, p_incarnation, p_destination, p_epoch);
+        set newest = p_epoch;
+    end if;
+end$$
+create procedure if not exists outbox_inbox_append_is_full(
+    p_consumer varbinary(63), out is_full bool)
+begin
+    declare runnable_max int default 10000;
+    declare is_read bool;
+    select count(*) > 0 into is_read from outbox_inbox_process
+     where consumer = p_consumer and seen_at > utc_timestamp(6) - interval 5 minute;
+    select coalesce(sum(if(is_read, least(l.size, if(l.run = '', 10, 1)), l.size)), 0)
+           >= runnable_max
+      into is_full
+      from (select run, tail - head + 1 as size from outbox_inbox_lane force index (ready)
+             where consumer = p_consumer and state = 0 limit runnable_max) l;
+end$$
+create procedure if not exists outbox_inbox_abort(saved varbinary(64))
+begin
+    if saved is not null then
+        rollback and no chain no release;
+        call outbox_inbox_leave(saved);
+    end if;
+end$$
+create procedure if not exists outbox_inbox_claim_recorded(
+    p_consumer longblob, p_references longblob, p_attempts int, p_timeout_ms bigint)
+begin
+    -- Fewer messages are cheaper one by one.
+    declare batch_min int default 4;
+    declare accepted datetime(6) default utc_timestamp(6);
+    declare refs, letters longblob;
+    declare places, queued longtext character set ascii;
+    call outbox_inbox_unpack(p_consumer, p_references, refs, places);
+    if length(refs) >= 48 * batch_min then
+        call outbox_inbox_predict(p_consumer, refs, places, p_attempts, true, letters, queued);
+    end if;
+    if letters is not null then
+        call outbox_inbox_claim_batch(p_consumer, refs, places, p_attempts, queued, accepted,
+                                      letters);
+    end if;
+    if letters is null then
+        call outbox_inbox_claim_each(p_consumer, refs, p_attempts, true, accepted, letters);
+        if locate('s', letters) > 0 then
+            call outbox_inbox_end_records(p_consumer, refs, places, letters, true);
+        end if;
+    end if;
+    savepoint outbox_claim;
+    select concat(convert(letters using ascii), ' ',
+                  timestampdiff(microsecond, '1970-01-01', accepted)) as verdicts;
+end$$
+create procedure if not exists outbox_inbox_predict(
+    p_consumer varbinary(63), refs longblob, places longtext character set ascii, p_attempts int,
+    p_recorded bool, out letters longblob, out queued longtext character set ascii)
+begin
+    declare callers_length bigint unsigned default @@session.group_concat_max_len;
+    set session group_concat_max_len = 16777216;
+    if p_attempts is null then
+        call outbox_inbox_predict_broker(p_consumer, refs, places, p_recorded, letters);
+    else
+        call outbox_inbox_predict_queue(p_consumer, refs, places, p_attempts, p_recorded, queued);
+        set letters = repeat('a', json_length(queued));
+    end if;
+    set session group_concat_max_len = callers_length;
+    if length(letters) * 48 <> length(refs) then
+        set letters = null;
+    end if;
+end$$
+create procedure if not exists outbox_inbox_predict_broker(
+    p_consumer varbinary(63), refs longblob, places longtext character set ascii, p_recorded bool,
+    out letters longblob)
+begin
+    declare busy longblob;
+    call outbox_inbox_queued_keys(p_consumer, refs, places, false, busy);
+    select if(count(distinct cast(substring(refs, j.n * 48 - 47, 16) as binary(16))) = count(*),
+              group_concat(case
+                  when i.message_id is not null then 'd'
+                  when f.message_id is not null then 'f'
+                  when d.message_id is not null then if(d.blocked, '', 'w')
+                  when locate(cast(hex(substring(refs, j.n * 48 - 15, 16)) as binary), busy) > 0
+                      then 's'
+                  when p_recorded and s.interrupted > 0 then ''
+                  else 'a' end order by j.n separator ''), null)
+      into letters
+      from json_table(places, '$[*]' columns (n for ordinality)) j
+           left join outbox_inbox i force index (primary)
+        on i.consumer = p_consumer and i.message_id = substring(refs, j.n * 48 - 47, 16)
+           left join outbox_inbox_final f force index (primary)
+        on f.consumer = p_consumer and f.message_id = substring(refs, j.n * 48 - 47, 16)
+           and f.copy = substring(refs, j.n * 48 - 31, 16)
+           left join outbox_inbox_deferred d force index (message)
+        on d.consumer = p_consumer and d.message_id = substring(refs, j.n * 48 - 47, 16)
+           left join outbox_inbox_started s force index (primary)
+        on s.consumer = p_consumer and s.message_id = substring(refs, j.n * 48 - 47, 16);
+end$$
+create procedure if not exists outbox_inbox_predict_queue(
+    p_consumer varbinary(63), refs longblob, places longtext character set ascii, p_attempts int,
+    p_recorded bool, out queued longtext character set ascii)
+begin
+    select json_arrayagg(json_array(hex(m.lane), m.position, m.n)) into queued
+      from (select j.n, d.lane, d.position,
+                   lag(d.position) over (partition by d.lane order by j.n) as previous
+              from json_table(places, '$[*]' columns (n for ordinality)) j
+                   straight_join outbox_inbox_deferred d force index (message)
+                on d.consumer = p_consumer and d.message_id = substring(refs, j.n * 48 - 47, 16)
+                   left join outbox_inbox i force index (primary)
+                on i.consumer = p_consumer and i.message_id = d.message_id
+                   left join outbox_inbox_dead x force index (record)
+                on x.consumer = p_consumer and x.message_id = d.message_id
+                   left join outbox_inbox_started s force index (primary)
+                on s.consumer = p_consumer and s.message_id = d.message_id
+             where d.attempts = p_attempts and i.message_id is null and x.id is null
+               and (d.blocked or d.due_at > utc_timestamp(6) or p_recorded and s.interrupted > 0
+                    or locate('outbox-store', d.envelope) > 0
+                       and d.lane = unhex(left(sha2(d.record_key, 256), 32))) is not true) m
+     where m.position = coalesce(m.previous + 1, (
+               select h.position from outbox_inbox_deferred h force index (primary)
+                where h.consumer = p_consumer and h.lane = m.lane
+                order by h.consumer, h.lane, h.position limit 1));
+end$$
+create procedure if not exists outbox_inbox_claim_batch(
+    p_consumer varbinary(63), refs longblob, places longtext character set ascii, p_attempts int,
+    queued longtext character set ascii, accepted datetime(6), inout letters longblob)
+batch: begin
+    declare locked_rows int;
+    declare exit handler for 1062 set letters = null;
+    if queued is not null then
+        select count(*) into locked_rows
+          from json_table(queued, '$[*]' columns (lane char(32) character set ascii path '$[0]',
+                   position bigint path '$[1]', n int path '$[2]')) j
+               straight_join outbox_inbox_deferred d force index (primary)
+            on d.consumer = p_consumer and d.lane = unhex(j.lane) and d.position = j.position
+         where d.message_id = substring(refs, j.n * 48 - 47, 16) and d.attempts = p_attempts
+           and (d.blocked or d.due_at > utc_timestamp(6)) is not true
+          /*!80000 for update of d skip locked */ /*M! for update skip locked */;
+        if locked_rows < length(letters) then
+            set letters = null;
+            leave batch;
+        end if;
+    end if;
+    insert into outbox_inbox (consumer, message_id, accepted_at)
+    select p_consumer, substring(refs, j.n * 48 - 47, 16), accepted
+      from json_table(places, '$[*]' columns (n for ordinality)) j
+     where substring(letters, j.n, 1) = 'a';
+    if queued is not null then
+        delete d
+          from json_table(queued, '$[*]' columns (lane char(32) character set ascii path '$[0]',
+                   position bigint path '$[1]')) j
+               straight_join outbox_inbox_deferred d force index (primary)
+            on d.consumer = p_consumer and d.lane = unhex(j.lane) and d.position = j.position;
+    end if;
+    call outbox_inbox_end_records(p_consumer, refs, places, letters, true);
+end$$
+create procedure if not exists outbox_inbox_claim_each(
+    p_consumer varbinary(63), refs longblob, p_attempts int, p_recorded bool, accepted datetime(6),
+    out letters longblob)
+begin
+    declare place int default 1;
+    declare its_lane binary(32);
+    declare deferred_lanes longblob default '';
+    declare verdict char(1) character set ascii;
+    set letters = '';
+    while place < length(refs) do
+        set its_lane = hex(substring(refs, place + 32, 16));
+        call outbox_inbox_claim_one(
+            p_consumer, substring(refs, place, 16), substring(refs, place + 16, 16),
+            unhex(its_lane), p_attempts, p_recorded, locate(its_lane, deferred_lanes) > 0, accepted,
+            verdict);
+        if verdict = 's' then
+            set deferred_lanes = concat(deferred_lanes, ' ', its_lane);
+        end if;
+        set letters = concat(letters, verdict), place = place + 48;
+    end while;
+end$$
+create procedure if not exists outbox_inbox_end_records(
+    p_consumer varbinary(63), refs longblob, places longtext character set ascii, letters longblob,
+    is_claimed bool)
+begin
+    declare ids longtext character set ascii;
+    /*M! set statement group_concat_max_len = 16777216 for */
+    select json_arrayagg(json_array(hex(s.message_id))) into ids
+      from json_table(places, '$[*]' columns (n for ordinality)) j
+           straight_join outbox_inbox_started s force index (primary)
+        on s.consumer = p_consumer and s.message_id = substring(refs, j.n * 48 - 47, 16)
+     where case substring(letters, j.n, 1)
+               when 'a' then is_claimed
+               -- A batch may contain a message twice, and then its first place decides.
+               when 'd' then locate(s.message_id, refs) = j.n * 48 - 47
+               when 'f' then true
+               else s.interrupted = 0 end;
+    call outbox_inbox_delete_records(p_consumer, ids, true);
+end$$
+call outbox_add('outbox_inbox_lane', 'turn', 'key turn (consumer, state, run, since, ready_at)')$$
+create procedure if not exists outbox_inbox_fetch_lanes(
+    p_consumer longblob, p_run longblob, p_held longblob, p_max_rows bigint, p_lane_rows bigint)
+begin
+    declare room int default least(greatest(p_max_rows, 0), 4096);
+    declare held, stale, lanes, chosen longtext character set ascii;
+    declare me varbinary(512);
+    declare saved varbinary(64);
+    declare has_work bool default true;
+    declare exit handler for sqlexception begin call outbox_inbox_abort(saved); resignal; end;
+    call outbox_check_consumer(p_consumer);
+    if (p_run is not null and p_max_rows >= 0 and p_lane_rows >= 1) is not true then
+        call outbox_reject(
+            'invalid run or count. Hint: max_rows must be 0 or more, and lane_rows 1 or more');
+    end if;
+    call outbox_parse_id('run', p_run);
+    call outbox_inbox_login(me);
+    call outbox_inbox_enter(10, saved);
+    call outbox_inbox_split('held', p_held, held);
+    if room > 0 then
+        call outbox_inbox_stale_lanes(p_consumer, 16, stale);
+    end if;
+    if held is null and stale is null then
+        call outbox_inbox_fetch_has_work(p_consumer, p_run, me, has_work);
+    end if;
+    if has_work then
+        call outbox_inbox_fetch_refresh(p_consumer, p_run, held, stale);
+        if room > 0 then
+            call outbox_inbox_fetch_choose(p_consumer, me, room, least(p_lane_rows, room), lanes);
+        end if;
+        if lanes is not null then
+            call outbox_inbox_fetch_lease(p_consumer, p_run, me, lanes, chosen);
+        end if;
+        -- The rows are sent after the commit, so that the caller can claim them at once.
+        call outbox_inbox_restart();
+    end if;
+    select lower(hex(concat(d.message_id, d.copy, d.lane))) as reference, d.attempts, d.alone,
+           d.record_partition as `partition`, d.record_offset as `offset`, d.record_key as `key`,
+           d.payload, d.envelope
+      from json_table(coalesce(chosen, '[]'), '$[*]' columns (
+               lane char(32) character set ascii path '$[0]', position bigint path '$[1]',
+               attempts int path '$[2]', n int path '$[3]')) c
+           straight_join outbox_inbox_deferred d force index (primary)
+        on d.consumer = p_consumer and d.lane = unhex(c.lane) and d.position = c.position
+     where d.attempts = c.attempts and not d.blocked
+     order by c.n, c.position;
+    commit and no chain no release;
+    call outbox_inbox_leave(saved);
+end$$
+create procedure if not exists outbox_inbox_fetch_has_work(
+    p_consumer varbinary(63), p_run binary(16), me varbinary(512), out has_work bool)
+begin
+    select not exists (select 1 from outbox_inbox_queue where consumer = p_consumer)
+        or exists (select 1 from outbox_inbox_lane force index (ready)
+                    where consumer = p_consumer and state = 0 and run = ''
+                      and (login <> me) is not true)
+        or exists (select 1 from outbox_inbox_lane force index (ready)
+                    where consumer = p_consumer and state = 1 and run = ''
+                      and (login <> me) is not true
+                      and ready_at <= utc_timestamp(6) and since is not null)
+        or exists (select 1 from outbox_inbox_lane force index (ready)
+                    where consumer = p_consumer and state in (0, 1, 2) and run > ''
+                      and (run = p_run or ready_at <= utc_timestamp(6)) and since is not null)
+        or exists (select 1 from outbox_inbox_deferred force index (attention)
+                    where consumer = p_consumer and changed_at is not null and blocked is not null)
+        or exists (select 1 from outbox_inbox_deferred force index (attention)
+                    where consumer = p_consumer and changed_at is null
+                      and expires_at <= utc_timestamp(6) and blocked is not null)
+      into has_work;
+end$$
+create procedure if not exists outbox_inbox_fetch_refresh(
+    p_consumer varbinary(63), p_run binary(16), held longtext character set ascii,
+    stale longtext character set ascii)
+begin
+    call outbox_inbox_adopt(p_consumer);
+    if stale is not null then
+        call outbox_inbox_examine(p_consumer, stale, false);
+        -- Letters are often deleted in bulk.
+        call outbox_inbox_stale_lanes(p_consumer, 1000, stale);
+        call outbox_inbox_examine(p_consumer, stale, false);
+    end if;
+    if held is not null then
+        -- outbox_inbox_renew alone would let a lease shrink to 4 s.
+        update json_table(held, '$[*]' columns (lane char(32) character set ascii path '$[0]')) j
+               straight_join outbox_inbox_lane l force index (primary)
+            on l.consumer = p_consumer and l.lane = unhex(j.lane)
+           set l.run = p_run, l.ready_at = utc_timestamp(6) + interval 6 second
+         where l.run in ('', x'00')
+            or l.ready_at <= utc_timestamp(6) + interval if(l.run = p_run, 5, 0) second;
+    end if;
+    call outbox_inbox_renew(p_consumer, p_run, held);
+end$$
+create procedure if not exists outbox_inbox_fetch_choose(
+    p_consumer varbinary(63), me varbinary(512), room int, lane_rows int,
+    out lanes longtext character set ascii)
+begin
+    declare candidates longtext character set ascii;
+    declare rounds_left int default 8;
+    while rounds_left > 0 do
+        call outbox_inbox_fetch_candidates(p_consumer, me, room, lane_rows, candidates);
+        select json_arrayagg(json_array(j.lane, j.head, j.taken, j.n)) into lanes
+          from json_table(coalesce(candidates, '[]'), '$[*]' columns (
+                   lane char(32) character set ascii path '$[0]', head bigint path '$[1]',
+                   taken int path '$[2]', n int path '$[3]')) j
+               straight_join outbox_inbox_deferred d force index (primary)
+            on d.consumer = p_consumer and d.lane = unhex(j.lane) and d.position = j.head
+         where (d.blocked or d.login <> me or d.due_at > utc_timestamp(6)
+                or d.expires_at <= utc_timestamp(6)) is not true
+          /*!80000 for update of d skip locked */ /*M! for update skip locked */;
+        if json_length(candidates) > coalesce(json_length(lanes), 0) then
+            call outbox_inbox_fetch_skip(p_consumer, me, candidates, lanes);
+            set rounds_left = rounds_left - 1;
+        else
+            set rounds_left = 0;
+        end if;
+    end while;
+end$$
+create procedure if not exists outbox_inbox_fetch_candidates(
+    p_consumer varbinary(63), me varbinary(512), room int, lane_rows int,
+    out lanes longtext character set ascii)
+begin
+    -- Retries get half of the room. Chance decides on a single row, so that neither kind starves.
+    declare half int default if(room = 1, ascii(random_bytes(1)) % 2, room div 2);
+    declare fresh, retries, depth, fresh_rows int;
+    select (select count(*) from (
+                select 1 from outbox_inbox_lane force index (ready)
+                 where consumer = p_consumer and state = 0 and run = ''
+                   and (login <> me) is not true limit room) f),
+           (select count(*) from (
+                select 1 from outbox_inbox_lane force index (ready)
+                 where consumer = p_consumer and state = 1 and run = ''
+                   and (login <> me) is not true
+                   and ready_at <= utc_timestamp(6) and since is not null limit room) r)
+      into fresh, retries;
+    -- A lane gives more than 64 rows only if few lanes can run.
+    set depth = least(lane_rows, greatest(64, ceil(room / greatest(fresh, 1))));
+    if retries > half then
+        select coalesce(sum(least(f.tail - f.head + 1, depth)), 0) into fresh_rows
+          from (select head, tail from outbox_inbox_lane force index (ready)
+                 where consumer = p_consumer and state = 0 and run = ''
+                   and (login <> me) is not true limit room) f;
+        set retries = least(retries, greatest(half, room - fresh_rows));
+    end if;
+    select json_arrayagg(json_array(hex(c.lane), c.head, c.taken, c.n)) into lanes
+      from (select r.lane, r.head, 1 as taken, row_number() over (order by r.ready_at, r.lane) as n
+              from (select lane, head, ready_at from outbox_inbox_lane force index (ready)
+                     where consumer = p_consumer and state = 1 and run = ''
+                       and (login <> me) is not true
+                       and ready_at <= utc_timestamp(6) and since is not null
+                     order by ready_at limit retries) r
+            union all
+            select s.lane, s.head, least(s.size, room - s.through + s.size), s.through
+              from (select f.lane, f.head, f.size,
+                           retries + sum(f.size) over (order by f.since, f.ready_at, f.lane
+                                                       rows unbounded preceding) as through
+                      from (select lane, head, since, ready_at, least(tail - head + 1, depth) as size
+                              from outbox_inbox_lane force index (turn)
+                             where consumer = p_consumer and state = 0 and run = ''
+                               and (login <> me) is not true
+                             order by since, ready_at limit room) f) s
+             where s.through - s.size < room) c;
+end$$
+create procedure if not exists outbox_inbox_fetch_skip(
+    p_consumer varbinary(63), me varbinary(512), candidates longtext character set ascii,
+    lanes longtext character set ascii)
+begin
+    declare skipped longtext character set ascii;
+    select json_arrayagg(json_array(o.lane, o.head)) into skipped
+      from (select j.lane, j.head
+              from json_table(json_merge_preserve(candidates, coalesce(lanes, '[]')), '$[*]'
+                       columns (lane char(32) character set ascii path '$[0]',
+                                head bigint path '$[1]')) j
+             group by j.lane, j.head having count(*) = 1) o;
+    call outbox_inbox_examine(p_consumer, skipped, false);
+    update json_table(skipped, '$[*]' columns (lane char(32) character set ascii path '$[0]',
+               head bigint path '$[1]')) j
+           straight_join outbox_inbox_lane l force index (primary)
+        on l.consumer = p_consumer and l.lane = unhex(j.lane)
+       set l.run = x'00', l.ready_at = utc_timestamp(6) + interval 1 second
+     where l.head = j.head and (l.login <> me) is not true
+       and (l.state = 0 or l.state = 1 and l.ready_at <= utc_timestamp(6));
+end$$
+create procedure if not exists outbox_inbox_fetch_lease(
+    p_consumer varbinary(63), p_run binary(16), me varbinary(512),
+    lanes longtext character set ascii, out chosen longtext character set ascii)
+begin
+    declare any_alone bool;
+    -- Each row is found by its key. A range would read the rest of a long lane.
+    select json_arrayagg(json_array(s.lane, s.position, s.attempts, s.n, s.k)), max(s.alone)
+      into chosen, any_alone
+      from (select r.*, sum(r.size) over (order by r.n, r.k rows unbounded preceding) as through
+              from (select j.lane, j.n, o.k, d.position, d.attempts, d.alone,
+                           coalesce(d.bytes, 65536) as size,
+                           sum(o.k > 1 and (d.blocked or d.login <> me or d.due_at is not null
+                                            or d.expires_at <= utc_timestamp(6)) is true)
+                           over (partition by j.n order by o.k rows unbounded preceding) as stops
+                      from json_table(lanes, '$[*]' columns (
+                               lane char(32) character set ascii path '$[0]',
+                               head bigint path '$[1]', taken int path '$[2]', n int path '$[3]')) j
+                           straight_join json_table(concat('[0', repeat(',0', j.taken - 1), ']'),
+                                                    '$[*]' columns (k for ordinality)) o
+                           straight_join outbox_inbox_deferred d force index (primary)
+                        on d.consumer = p_consumer and d.lane = unhex(j.lane)
+                           and d.position = j.head + cast(o.k as signed) - 1) r
+             where r.stops = 0) s
+     where s.through - s.size < 16777216;
+    update json_table(chosen, '$[*]' columns (lane char(32) character set ascii path '$[0]',
+               k int path '$[4]')) j
+           straight_join outbox_inbox_lane l force index (primary)
+        on l.consumer = p_consumer and l.lane = unhex(j.lane)
+       set l.run = p_run, l.ready_at = utc_timestamp(6) + interval 6 second
+     where j.k = 1;
+    if any_alone then
+        -- outbox_inbox_due knows no leases. If two processes began such a row at once, each would
+        -- take the other's attempt for a crash.
+        update json_table(chosen, '$[*]' columns (lane char(32) character set ascii path '$[0]',
+                   position bigint path '$[1]', k int path '$[4]')) j
+               straight_join outbox_inbox_deferred d force index (primary)
+            on d.consumer = p_consumer and d.lane = unhex(j.lane) and d.position = j.position
+           set d.due_at = utc_timestamp(6) + interval 2 second
+         where j.k = 1 and d.alone;
+    end if;
+end$$
+create table if not exists outbox_inbox_run (
+    consumer   varbinary(63) not null,
+    -- 16 bytes, in the type of outbox_inbox_started.run.
+    run        varbinary(36) not null,
+    instance   varbinary(63) not null,
+    started_at datetime(6)   not null,
+    seen_at    datetime(6)   not null,
+    -- Without another heartbeat, the run is presumed crashed after this time.
+    silent_at  datetime(6)   not null,
+    -- A shutdown has begun. However the run then ends, it has not crashed.
+    stopped    bool          not null,
+    -- Since when it is presumed crashed. Its next heartbeat clears this.
+    crashed_at datetime(6),
+    primary key (consumer, run)
+) engine = InnoDB row_format = dynamic$$
+create procedure if not exists outbox_inbox_run_heartbeat(
+    p_consumer longblob, p_instance longblob, p_run longblob, p_event longblob, p_lost bigint,
+    p_interval_ms bigint)
+begin
+    declare moment datetime(6) default utc_timestamp(6);
+    declare inherited, added_restarts, careful int;
+    declare saved varbinary(64);
+    declare exit handler for sqlexception begin call outbox_inbox_abort(saved); resignal; end;
+    call outbox_check_consumer(p_consumer);
+    if (p_event in ('start', 'alive', 'progress', 'stopping', 'stop') and length(p_instance) <= 63
+        and p_run is not null and p_lost >= 0 and p_interval_ms >= 0) is not true
+    then
+        call outbox_reject('invalid event, instance, run, count or interval');
+    end if;
+    call outbox_parse_id('run', p_run);
+    -- This commits together with the caller's report.
+    call outbox_inbox_heartbeat_report_age(p_consumer, p_instance, p_event);
+    call outbox_inbox_enter(10, saved);
+    call outbox_inbox_heartbeat_detect_crashes(p_consumer, p_instance, p_run, p_event, moment,
+                                               inherited);
+    call outbox_inbox_restart();
+    call outbox_inbox_heartbeat_record_run(p_consumer, p_instance, p_run, p_event, p_interval_ms,
+                                           moment, added_restarts);
+    call outbox_inbox_heartbeat_record_instance(p_consumer, p_instance, p_event, p_lost, moment,
+                                                added_restarts, inherited);
+    call outbox_inbox_restart();
+    call outbox_inbox_heartbeat_prune_records(p_consumer);
+    call outbox_inbox_heartbeat_prune_runs(p_consumer);
+    call outbox_inbox_heartbeat_is_careful(p_consumer, p_run, careful);
+    commit and no chain no release;
+    call outbox_inbox_leave(saved);
+    select careful;
+end$$
+create procedure if not exists outbox_inbox_heartbeat_report_age(
+    p_consumer varbinary(63), p_instance varbinary(63), p_event varbinary(8))
+begin
+    declare oldest datetime(6);
+    select min(created_at) into oldest
+      from ((select created_at from outbox_inbox_deferred force index (due)
+              where consumer = p_consumer and due_at is not null limit 10000)
+            union all
+            (select created_at from outbox_inbox_deferred force index (primary)
+              where consumer = p_consumer limit 1000)) d;
+    -- The last report of a stopped process would keep ageing.
+    if oldest is not null or p_event = 'stop' then
+        update outbox_inbox_consumer
+           set waits_since = if(p_event <> 'stop' and waits_since < oldest, waits_since, oldest)
+         where consumer = p_consumer and instance = p_instance;
+    end if;
+end$$
+create procedure if not exists outbox_inbox_heartbeat_detect_crashes(
+    p_consumer varbinary(63), p_instance varbinary(63), p_run binary(16), p_event varbinary(8),
+    moment datetime(6), out inherited int)
+begin
+    declare other varbinary(63);
+    declare last_seen, crashed datetime(6);
+    declare its_restarts int;
+    declare silent cursor for
+        select p.instance, p.seen_at, coalesce(r.crashed_at, moment)
+          from outbox_inbox_process p
+               left join (select instance, max(seen_at) as seen_at, max(crashed_at) as crashed_at,
+                                 max(not stopped and crashed_at is null) as running
+                            from outbox_inbox_run where consumer = p_consumer group by instance) r
+            on r.instance = p.instance and r.seen_at = p.seen_at
+         where p.consumer = p_consumer and p.instance <> p_instance and p.running
+           and coalesce(not r.running, p.seen_at < moment - interval 1 minute);
+    declare exit handler for not found begin end;
+    set inherited = 0;
+    update outbox_inbox_run set crashed_at = moment
+     where consumer = p_consumer and run <> p_run and not stopped and crashed_at is null
+       and silent_at < moment;
+    open silent;
+    loop
+        fetch silent into other, last_seen, crashed;
+        select max(restarts) into its_restarts from outbox_inbox_process
+         where consumer = p_consumer and instance = other and running and seen_at = last_seen
+           for update skip locked;
+        if its_restarts is not null then
+            update outbox_inbox_process
+               set running = false, crashed_at = crashed,
+                   restarts = if(p_event = 'start', 0, restarts)
+             where consumer = p_consumer and instance = other;
+            set inherited = greatest(inherited, its_restarts + 1);
+        end if;
+    end loop;
+end$$
+create procedure if not exists outbox_inbox_heartbeat_record_run(
+    p_consumer varbinary(63), p_instance varbinary(63), p_run binary(16), p_event varbinary(8),
+    p_interval_ms bigint, moment datetime(6), out added_restarts int)
+begin
+    declare deadline datetime(6) default moment
+        + interval greatest(10000, 3 * least(p_interval_ms, 1000000000000)) * 1000 microsecond;
+    declare stops bool default p_event in ('stopping', 'stop');
+    declare is_known, presumed int;
+    -- The heartbeats of one instance take turns on its row.
+    insert into outbox_inbox_process values (p_consumer, p_instance, false, 0, null, 0, null, moment)
+        on duplicate key update lost = lost;
+    select count(*), -count(crashed_at) into is_known, added_restarts from outbox_inbox_run
+     where consumer = p_consumer and run = p_run for update;
+    if p_event = 'start' and not is_known then
+        update outbox_inbox_run set crashed_at = moment
+         where consumer = p_consumer and instance = p_instance and not stopped
+           and crashed_at is null;
+        set presumed = row_count();
+        select presumed > 0 or running into added_restarts from outbox_inbox_process
+         where consumer = p_consumer and instance = p_instance;
+    end if;
+    insert into outbox_inbox_run
+    values (p_consumer, p_run, p_instance, moment, moment, deadline, stops, null)
+        on duplicate key update
+        seen_at = moment, silent_at = deadline, stopped = stopped or stops, crashed_at = null;
+end$$
+create procedure if not exists outbox_inbox_heartbeat_record_instance(
+    p_consumer varbinary(63), p_instance varbinary(63), p_event varbinary(8), p_lost bigint,
+    moment datetime(6), added_restarts int, inherited int)
+begin
+    declare is_running bool;
+    declare last_seen, last_crash datetime(6);
+    select max(not stopped and crashed_at is null) is true, max(seen_at), max(crashed_at)
+      into is_running, last_seen, last_crash
+      from outbox_inbox_run where consumer = p_consumer and instance = p_instance;
+    -- Assignments see the ones before them.
+    update outbox_inbox_process
+       set restarts = case p_event when 'start' then greatest(restarts + added_restarts, inherited)
+                                   when 'alive' then greatest(restarts + added_restarts, 0)
+                                   else 0 end,
+           crashed_at = case when added_restarts > 0 then moment
+                             when added_restarts < 0 or last_crash > crashed_at then last_crash
+                             else coalesce(crashed_at, last_crash) end,
+           lost = if(lost_at > moment - interval 1 day, lost, 0) + least(p_lost, 1000000000000000),
+           lost_at = if(p_lost > 0, moment, lost_at),
+           running = is_running, seen_at = coalesce(last_seen, moment)
+     where consumer = p_consumer and instance = p_instance;
+end$$
+create procedure if not exists outbox_inbox_heartbeat_prune_records(p_consumer varbinary(63))
+begin
+    declare expired datetime(6) default utc_timestamp(6) - interval 1 day;
+    declare ids longtext character set ascii;
+    select json_arrayagg(json_array(hex(e.message_id), hex(e.run))) into ids
+      from (select s.message_id, s.run
+              from outbox_inbox_started s
+                   left join outbox_inbox_run r on r.consumer = p_consumer and r.run = s.run
+             where s.consumer = p_consumer
+               and (r.stopped and s.interrupted = 0 or s.started_at < expired) limit 50000) e;
+    if ids is not null then
+        select json_arrayagg(json_array(j.id)) into ids
+          from json_table(ids, '$[*]' columns (id char(32) character set ascii path '$[0]',
+                   run varchar(72) character set ascii path '$[1]')) j
+               straight_join outbox_inbox_started s force index (primary)
+            on s.consumer = p_consumer and s.message_id = unhex(j.id)
+         where s.run = unhex(j.run)
+          /*!80000 for update of s skip locked */ /*M! for update skip locked */;
+        call outbox_inbox_delete_records(p_consumer, ids, true);
+    end if;
+    select json_arrayagg(json_array(hex(e.message_id))) into ids
+      from (select u.message_id
+              from outbox_inbox_suspect u
+                   left join outbox_inbox i force index (primary)
+                on i.consumer = p_consumer and i.message_id = u.message_id
+             where u.consumer = p_consumer
+               and (i.message_id is not null or u.suspected_at < expired) limit 50000) e;
+    call outbox_inbox_delete_suspects(p_consumer, ids);
+end$$
+create procedure if not exists outbox_inbox_heartbeat_prune_runs(p_consumer varbinary(63))
+begin
+    declare expired datetime(6) default utc_timestamp(6) - interval 1 day;
+    declare gone varbinary(63);
+    select min(instance) into gone from outbox_inbox_process
+     where consumer = p_consumer and not running and seen_at < expired;
+    delete from outbox_inbox_process
+     where consumer = p_consumer and instance = gone and seen_at < expired;
+    select min(run) into gone from outbox_inbox_run
+     where consumer = p_consumer and if(stopped, seen_at, crashed_at) < expired;
+    delete from outbox_inbox_run where consumer = p_consumer and run = gone and seen_at < expired;
+end$$
+create procedure if not exists outbox_inbox_heartbeat_is_careful(
+    p_consumer varbinary(63), p_run binary(16), out careful int)
+begin
+    declare in_a_row_minutes int default 15;
+    declare latest, second_latest, third_latest, since datetime(6);
+    -- Crashes that were noticed together count as one.
+    select max(c.crashed_at), max(if(c.n = 2, c.crashed_at, null)),
+           max(if(c.n = 3, c.crashed_at, null))
+      into latest, second_latest, third_latest
+      from (select t.crashed_at, row_number() over (order by t.crashed_at desc) as n
+              from (select crashed_at from outbox_inbox_run where consumer = p_consumer
+                    union
+                    select crashed_at from outbox_inbox_process where consumer = p_consumer) t) c;
+    select coalesce(max(started_at), latest) into since from outbox_inbox_run
+     where consumer = p_consumer and run = p_run
+       and started_at between latest and latest + interval in_a_row_minutes minute;
+    set careful = (timestampdiff(second, since, utc_timestamp(6)) < case
+        when (timestampdiff(minute, second_latest, latest) < in_a_row_minutes) is not true then 15
+        when (timestampdiff(minute, third_latest, second_latest) < in_a_row_minutes) is not true
+            then 30
+        else 180 end) is true;
+end$$
+create procedure if not exists outbox_inbox_peek(
+    p_consumer longblob, p_references longblob, p_attempts int, p_recorded bool)
+begin
+    declare refs, letters longblob;
+    declare places, queued longtext character set ascii;
+    declare saved varbinary(64);
+    declare exit handler for sqlexception begin call outbox_inbox_abort(saved); resignal; end;
+    call outbox_inbox_unpack(p_consumer, p_references, refs, places);
+    call outbox_inbox_enter(10, saved);
+    call outbox_inbox_predict(p_consumer, refs, places, p_attempts, p_recorded, letters, queued);
+    if letters is null then
+        -- The claim itself decides, and is rolled back.
+        call outbox_inbox_claim_each(p_consumer, refs, p_attempts, p_recorded, utc_timestamp(6),
+                                     letters);
+        rollback and no chain no release;
+        call outbox_inbox_restart();
+    end if;
+    if p_attempts is not null and locate('d', letters) > 0 then
+        delete d
+          from json_table(places, '$[*]' columns (n for ordinality)) j
+               straight_join outbox_inbox_deferred d force index (message)
+            on d.consumer = p_consumer and d.message_id = substring(refs, j.n * 48 - 47, 16)
+         where substring(letters, j.n, 1) = 'd';
+    end if;
+    if p_recorded and replace(letters, 'a', '') <> '' then
+        call outbox_inbox_end_records(p_consumer, refs, places, letters, false);
+    end if;
+    commit and no chain no release;
+    call outbox_inbox_leave(saved);
+    select convert(letters using ascii) as verdicts;
+end$$
+create procedure if not exists outbox_inbox_draining(p_consumer longblob, p_references longblob)
+begin
+    declare callers_length bigint unsigned default @@session.group_concat_max_len;
+    declare refs, stalled longblob;
+    declare places, draining longtext character set ascii;
+    call outbox_inbox_unpack(p_consumer, p_references, refs, places);
+    call outbox_inbox_queued_keys(p_consumer, refs, places, true, stalled);
+    set session group_concat_max_len = 16777216;
+    select group_concat(if(m.interrupted > 0 or locate(m.lane, stalled) > 0, '0', '1')
+                        order by m.n separator '')
+      into draining
+      from (select j.n, cast(hex(substring(refs, j.n * 48 - 15, 16)) as binary(32)) as lane,
+                   max(s.interrupted) over (
+                       partition by cast(substring(refs, j.n * 48 - 15, 16) as binary(16))
+                       order by j.n rows unbounded preceding) as interrupted
+              from json_table(places, '$[*]' columns (n for ordinality)) j
+                   left join outbox_inbox_started s force index (primary)
+                on s.consumer = p_consumer and s.message_id = substring(refs, j.n * 48 - 47, 16)) m;
+    set session group_concat_max_len = callers_length;
+    select draining;
+end$$
+create table if not exists outbox_inbox_suspect (
+    consumer      varbinary(63) not null,
+    message_id    binary(16)    not null,
+    -- How many messages with this limit a process may run at once.
+    suspect_limit int           not null,
+    suspected_at  datetime(6)   not null,
+    primary key (consumer, message_id)
+) engine = InnoDB row_format = dynamic$$
+create procedure if not exists outbox_inbox_record(
+    p_consumer longblob, p_references longblob, p_run longblob, p_suspect_limit int, p_alone bool)
+begin
+    declare refs longblob;
+    declare places, limits longtext character set ascii;
+    declare crashed varbinary(36);
+    declare strictest int;
+    declare saved varbinary(64);
+    declare exit handler for sqlexception begin call outbox_inbox_abort(saved); resignal; end;
+    call outbox_inbox_unpack(p_consumer, p_references, refs, places);
+    if (p_run is not null and p_suspect_limit >= 0 and p_alone is not null) is not true then
+        call outbox_reject('invalid run, limit or flag. Hint: pass no null, and no limit below 0');
+    end if;
+    call outbox_parse_id('run', p_run);
+    call outbox_inbox_enter(10, saved);
+    repeat
+        call outbox_inbox_record_find(p_consumer, refs, places, p_run, crashed, limits, strictest);
+        if crashed is not null then
+            call outbox_inbox_record_suspects(p_consumer, refs, places, crashed);
+            call outbox_inbox_restart();
+        end if;
+    until crashed is null end repeat;
+    if p_alone or strictest is null or p_suspect_limit between 1 and strictest then
+        call outbox_inbox_record_insert(p_consumer, refs, places, p_run, p_suspect_limit, p_alone);
+        set limits = '';
+    end if;
+    commit and no chain no release;
+    call outbox_inbox_leave(saved);
+    select limits;
+end$$
+create procedure if not exists outbox_inbox_record_find(
+    p_consumer varbinary(63), refs longblob, places longtext character set ascii, p_run binary(16),
+    inout crashed varbinary(36), out limits longtext character set ascii, out strictest int)
+begin
+    declare previous varbinary(36) default coalesce(crashed, '');
+    select min(if(s.run <> p_run and s.run > previous and s.interrupted = 0
+                  and r.stopped is not true, s.run, null)),
+           group_concat(if(i.message_id is null, coalesce(u.suspect_limit, 0), 0) order by j.n),
+           min(if(i.message_id is null, u.suspect_limit, null))
+      into crashed, limits, strictest
+      from json_table(places, '$[*]' columns (n for ordinality)) j
+           left join outbox_inbox_started s force index (primary)
+        on s.consumer = p_consumer and s.message_id = substring(refs, j.n * 48 - 47, 16)
+           left join outbox_inbox_run r force index (primary)
+        on r.consumer = p_consumer and r.run = s.run
+           left join outbox_inbox_suspect u force index (primary)
+        on u.consumer = p_consumer and u.message_id = substring(refs, j.n * 48 - 47, 16)
+           left join outbox_inbox i force index (primary)
+        on i.consumer = p_consumer and i.message_id = u.message_id;
+end$$
+create procedure if not exists outbox_inbox_record_suspects(
+    p_consumer varbinary(63), refs longblob, places longtext character set ascii,
+    crashed varbinary(36))
+begin
+    declare halved longtext character set ascii;
+    declare unfinished int;
+    call outbox_inbox_record_halve(p_consumer, crashed, halved);
+    -- The run may be alive. If its handler commits during this wait, nothing was interrupted.
+    select count(*) into unfinished
+      from json_table(places, '$[*]' columns (n for ordinality)) j
+           straight_join outbox_inbox_started s force index (primary)
+        on s.consumer = p_consumer and s.message_id = substring(refs, j.n * 48 - 47, 16)
+     where s.run = crashed and s.interrupted = 0
+      /*!80000 for update of s */ /*M! for update */;
+    if unfinished > 0 and halved is not null then
+        call outbox_inbox_record_convert(p_consumer, crashed, halved);
+    end if;
+end$$
+create procedure if not exists outbox_inbox_record_halve(
+    p_consumer varbinary(63), crashed varbinary(36), out halved longtext character set ascii)
+begin
+    select json_arrayagg(json_array(hex(b.message_id), if(b.alone or b.total = 1, 0,
+               least((b.peers + 1) div 2, coalesce(b.suspect_limit - 1, b.peers)))))
+      into halved
+      from (select s.message_id, s.alone, u.suspect_limit, count(*) over () as total,
+                   count(*) over (partition by u.suspect_limit) as peers
+              from outbox_inbox_started s
+                   left join outbox_inbox_suspect u force index (primary)
+                on u.consumer = p_consumer and u.message_id = s.message_id
+                   left join outbox_inbox i force index (primary)
+                on i.consumer = p_consumer and i.message_id = s.message_id
+             where s.consumer = p_consumer and s.run = crashed and s.interrupted = 0
+               and i.message_id is null) b;
+end$$
+create procedure if not exists outbox_inbox_record_convert(
+    p_consumer varbinary(63), crashed varbinary(36), halved longtext character set ascii)
+begin
+    declare taken longtext character set ascii;
+    select coalesce(json_arrayagg(json_array(j.id, j.next_limit)), '[]') into taken
+      from json_table(halved, '$[*]' columns (id char(32) character set ascii path '$[0]',
+               next_limit int path '$[1]')) j
+           straight_join outbox_inbox_started s force index (primary)
+        on s.consumer = p_consumer and s.message_id = unhex(j.id)
+     where s.run = crashed and s.interrupted = 0
+      /*!80000 for update of s skip locked */ /*M! for update skip locked */;
+    update json_table(taken, '$[*]' columns (id char(32) character set ascii path '$[0]',
+               next_limit int path '$[1]')) j
+           straight_join outbox_inbox_started s force index (primary)
+        on s.consumer = p_consumer and s.message_id = unhex(j.id)
+       set s.interrupted = if(s.alone, 2, 1)
+     where j.next_limit = 0;
+    call outbox_inbox_delete_records(p_consumer, taken, false);
+    call outbox_inbox_delete_suspects(p_consumer, taken);
+    insert into outbox_inbox_suspect
+    select p_consumer, unhex(j.id), j.next_limit, utc_timestamp(6)
+      from json_table(taken, '$[*]' columns (id char(32) character set ascii path '$[0]',
+               next_limit int path '$[1]')) j
+     where j.next_limit > 0;
+end$$
+create procedure if not exists outbox_inbox_record_insert(
+    p_consumer varbinary(63), refs longblob, places longtext character set ascii, p_run binary(16),
+    p_suspect_limit int, p_alone bool)
+begin
+    insert into outbox_inbox_started
+    select p_consumer, substring(refs, j.n * 48 - 47, 16), p_run, p_alone, 0, utc_timestamp(6)
+      from json_table(places, '$[*]' columns (n for ordinality)) j
+        on duplicate key update run = p_run, alone = p_alone, started_at = utc_timestamp(6);
+    if p_suspect_limit > 0 then
+        insert into outbox_inbox_suspect
+        select p_consumer, substring(refs, j.n * 48 - 47, 16), p_suspect_limit, utc_timestamp(6)
+          from json_table(places, '$[*]' columns (n for ordinality)) j
+            on duplicate key update suspect_limit = p_suspect_limit;
+    end if;
+end$$
+create procedure if not exists outbox_inbox_delete_records(
+    p_consumer varbinary(63), ids longtext character set ascii, also_interrupted bool)
+begin
+    if ids is not null then
+        delete s
+          from json_table(ids, '$[*]' columns (id char(32) character set ascii path '$[0]')) j
+               straight_join outbox_inbox_started s force index (primary)
+            on s.consumer = p_consumer and s.message_id = unhex(j.id)
+         where also_interrupted or s.interrupted = 0;
+    end if;
+end$$
+create procedure if not exists outbox_inbox_delete_suspects(
+    p_consumer varbinary(63), ids longtext character set ascii)
+begin
+    if ids is not null then
+        delete u
+          from json_table(ids, '$[*]' columns (id char(32) character set ascii path '$[0]')) j
+               straight_join outbox_inbox_suspect u force index (primary)
+            on u.consumer = p_consumer and u.message_id = unhex(j.id);
+    end if;
+end$$
+create procedure if not exists outbox_inbox_unpack(
+    p_consumer longblob, p_references longblob, out refs longblob,
+    out places longtext character set ascii)
+begin
+    -- In strict mode, unhex fails for other characters.
+    declare continue handler for 1411 set refs = null;
+    call outbox_check_consumer(p_consumer);
+    set refs = unhex(p_references);
+    if (length(refs) > 0 and length(p_references) % 96 = 0) is not true then
+        call outbox_reject('a reference has 96 hex digits');
+    end if;
+    set places = concat('[0', repeat(',0', length(refs) div 48 - 1), ']');
+end$$
+create procedure if not exists outbox_inbox_queued_keys(
+    p_consumer varbinary(63), refs longblob, places longtext character set ascii, only_stalled bool,
+    out lanes longblob)
+walk: begin
+    declare its_lane, low, high, next_lane binary(16);
+    declare is_match bool default true;
+    -- A key's lanes start with the same 8 bytes. Without a key, the lane is the message's id.
+    declare ranges cursor for
+        select k.lane, rpad(left(k.lane, k.width), 16, x'00') as range_start,
+               rpad(left(k.lane, k.width), 16, x'ff')
+          from (select distinct cast(substring(refs, j.n * 48 - 15, 16) as binary(16)) as lane,
+                       if(substring(refs, j.n * 48 - 15, 16) = substring(refs, j.n * 48 - 47, 16),
+                          16, 8) as width
+                  from json_table(places, '$[*]' columns (n for ordinality)) j) k
+         order by range_start;
+    declare exit handler for not found begin end;
+    set lanes = '';
+    select min(lane) into next_lane from outbox_inbox_deferred where consumer = p_consumer;
+    if next_lane is null then
+        leave walk;
+    end if;
+    open ranges;
+    while next_lane is not null do
+        fetch ranges into its_lane, low, high;
+        if next_lane < low then
+            select min(lane) into next_lane from outbox_inbox_deferred
+             where consumer = p_consumer and lane >= low;
+        end if;
+        if next_lane <= high then
+            if only_stalled then
+                call outbox_inbox_is_stalled(p_consumer, next_lane, high, is_match);
+            end if;
+            set lanes = if(is_match, concat(lanes, ' ', hex(its_lane)), lanes);
+        end if;
+    end while;
+end$$
+create procedure if not exists outbox_inbox_is_stalled(
+    p_consumer varbinary(63), next_lane binary(16), high binary(16), out is_stalled bool)
+begin
+    declare continue handler for not found begin end;
+    set is_stalled = false;
+    while next_lane <= high and not is_stalled do
+        select (blocked or due_at > utc_timestamp(6) and not alone) is true into is_stalled
+          from outbox_inbox_deferred force index (primary)
+         where consumer = p_consumer and lane = next_lane order by position limit 1;
+        select min(lane) into next_lane from outbox_inbox_deferred
+         where consumer = p_consumer and lane > next_lane;
+    end while;
+end$$
+insert ignore into outbox_migrations values (6, 'changes', true,
+    '420855c82575ec12442efa8b228be8b09520ae17dd732d23c512f9d94734a51f444e468dd581b92201fabf390b820ce5',
     utc_timestamp(6))$$
 commit$$
 set character_set_client = @outbox_client, character_set_results = @outbox_results,
