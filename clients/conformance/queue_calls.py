@@ -2,6 +2,7 @@
 
 import json
 import uuid
+from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from hashlib import sha256
 from typing import Any, NamedTuple
@@ -92,6 +93,14 @@ class Queue:
         names = [column[0] for column in cursor.description or ()]
         return [dict(zip(names, row, strict=True)) for row in cursor.fetchall()]
 
+    def ask(self, name: str, jobs: Iterable[Job | Message], *more: Any, commit: bool = True) -> str:
+        """Calls a function that takes references and returns a text, in a transaction."""
+        self.db.execute("begin")
+        [row] = self.call(name, "billing", "".join(job.reference for job in jobs), *more)
+        if commit:
+            self.db.execute("commit")
+        return str(text(next(iter(row.values()))))
+
     def append(self, *messages: Message, epoch: int | None = 1) -> str:
         """Returns the verdicts, or the outcome if that is not `ok`."""
         if self.is_mysql:
@@ -112,12 +121,16 @@ class Queue:
                 [1000 + one.n for one in messages],
                 [one.expires_ms for one in messages],
             ]
-        [row] = self.call("inbox_append", "billing", "store", "d", epoch, *batch)
+        name = "inbox_append_lanes" if self.is_mysql else "inbox_append"
+        [row] = self.call(name, "billing", "store", "d", epoch, *batch)
         outcome = text(row["outcome"])
         return text(row["verdicts"] or "") if outcome == "ok" else outcome
 
     def fetch(self, rows: int = 256, held: str = "") -> list[Job]:
         return self.jobs(self.call("inbox_fetch", "billing", self.run, held, rows))
+
+    def fetch_lanes(self, rows: int, lane_rows: int, held: str = "") -> list[Job]:
+        return self.jobs(self.call("inbox_fetch_lanes", "billing", self.run, held, rows, lane_rows))
 
     def due(self) -> list[Job]:
         return self.jobs(self.call("inbox_due", "billing"))
@@ -127,12 +140,19 @@ class Queue:
         return [Job(text(row[0]), row[1], bytes(row[6]), bytes(row[7])) for row in columns]
 
     def claim(self, *jobs: Job | Message, attempts: int | None = 0, commit: bool = True) -> str:
-        references = "".join(job.reference for job in jobs)
-        self.db.execute("begin")
-        [row] = self.call("inbox_claim", "billing", references, attempts, False, 60_000)
-        if commit:
-            self.db.execute("commit")
-        return text(next(iter(row.values()))).partition(" ")[0]
+        return self.ask("inbox_claim", jobs, attempts, False, 60_000, commit=commit).split()[0]
+
+    def record(self, *jobs: Message, limit: int = 0, alone: bool = False) -> str:
+        return self.ask("inbox_record", jobs, self.run, limit, alone)
+
+    def claim_recorded(self, *jobs: Message, attempts: int | None = None) -> str:
+        return self.ask("inbox_claim_recorded", jobs, attempts, 60_000).split()[0]
+
+    def peek(self, *jobs: Message, attempts: int | None = None, recorded: bool = False) -> str:
+        return self.ask("inbox_peek", jobs, attempts, recorded)
+
+    def draining(self, *messages: Message) -> str:
+        return self.ask("inbox_draining", messages)
 
     def drain(self) -> list[int]:
         """Applies everything that can run, and returns the messages' numbers in that order."""
@@ -175,8 +195,28 @@ class Queue:
     def release(self, one: Message) -> None:
         self.call("inbox_release", "billing", one.id.hex if self.is_mysql else [one.id], None)
 
-    def heartbeat(self, instance: str = "one") -> None:
-        self.call("inbox_heartbeat", "billing", instance, "alive", 0)
+    def heartbeat(self, instance: str = "one", event: str = "alive") -> bool:
+        """A heartbeat that names no run. Returns whether the process must be careful."""
+        [row] = self.call("inbox_heartbeat", "billing", instance, event, 0)
+        return bool(*row.values())
+
+    def report(self, event: str, instance: str = "one", interval_ms: int = 3_600_000) -> bool:
+        """A heartbeat of this run. Returns whether it must be careful."""
+        arguments = (instance, self.run, event, 0, interval_ms)
+        [row] = self.call("inbox_run_heartbeat", "billing", *arguments)
+        return bool(*row.values())
+
+    def pass_time(self, seconds: int) -> None:
+        """Moves every heartbeat and crash into the past."""
+        schema, prefix = (self.db.name, "outbox_") if self.is_mysql else ("outbox", "")
+        times = (
+            "select column_name from information_schema.columns"
+            " where table_schema = %s and table_name = %s and datetime_precision is not null"
+        )
+        for table in ("inbox_run", "inbox_process"):
+            columns = [text(name) for (name,) in self.db.execute(times, schema, prefix + table)]
+            changes = [f"{name} = {name} - interval '{seconds}' second" for name in columns]
+            self.db.execute(f"update outbox.{table} set {', '.join(changes)}")
 
     def figures(self, *names: str) -> tuple[Any, ...]:
         [row] = self.call("inbox_queues")

@@ -89,7 +89,7 @@ def test_append_skips_known_messages_and_fences_older_epochs(queue: Queue) -> No
 
 
 @both
-def test_only_messages_that_can_run_fill_the_queue(queue: Queue) -> None:
+def test_only_messages_that_can_run_fill_a_queue_without_a_process(queue: Queue) -> None:
     first = Message("k", 0)
     assert queue.append(first) == "a"
     for start in range(1, 10_001, 2000):
