@@ -60,6 +60,31 @@ pub trait Database: Send + Sync + 'static {
 
     /// Rolls it back.
     fn rollback(&self, tx: Self::Transaction) -> Reply<'_, ()>;
+
+    /// Returns the pool's limit and use, so that a consumer can report that it is exhausted.
+    fn pool_usage(&self) -> Option<PoolUsage> {
+        None
+    }
+}
+
+/// How full a connection pool is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PoolUsage {
+    /// The most connections that it opens.
+    pub max: usize,
+    /// The connections that are not idle.
+    pub in_use: usize,
+}
+
+impl PoolUsage {
+    /// Takes the pool's limit, its open connections, and the idle ones among them.
+    pub fn new(max: u32, open: u32, idle: usize) -> Self {
+        Self {
+            max: max as usize,
+            in_use: (open as usize).saturating_sub(idle),
+        }
+    }
 }
 
 macro_rules! forward {

@@ -137,6 +137,14 @@ impl HandlerError {
         }
     }
 
+    /// Returns an error with the same class, delay and text.
+    pub(crate) fn copy(&self) -> Self {
+        Self {
+            source: self.to_string().into(),
+            ..*self
+        }
+    }
+
     /// Returns the delay of [`HandlerError::retry_after`].
     pub fn delay(&self) -> Option<Duration> {
         self.delay
@@ -158,7 +166,7 @@ impl HandlerError {
 impl<E: Into<Box<dyn StdError + Send + Sync>>> From<E> for HandlerError {
     fn from(error: E) -> Self {
         let source = error.into();
-        let class = match source.is::<serde_json::Error>() {
+        let class = match source.is::<serde_json::Error>() || source.is::<UnknownTypeError>() {
             true => Class::Permanent,
             false => Class::Transient,
         };
@@ -178,3 +186,32 @@ impl fmt::Display for HandlerError {
         f.write_str(&crate::error::describe(&*self.source))
     }
 }
+
+/// A record's event type has no handler. It converts to a permanent [`HandlerError`], but by
+/// default a consumer retries the record, because a newer process may know the type.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnknownTypeError(String);
+
+impl UnknownTypeError {
+    /// Returns the error for a handler that matches on the type by itself.
+    pub fn new(event_type: impl Into<String>) -> Self {
+        Self(event_type.into())
+    }
+
+    /// Returns the type that has no handler.
+    pub fn event_type(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Display for UnknownTypeError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "no handler for event type {:?}. Hint: add a handler, or ignore the type",
+            self.0
+        )
+    }
+}
+
+impl StdError for UnknownTypeError {}

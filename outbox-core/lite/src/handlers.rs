@@ -8,16 +8,16 @@ use std::sync::Arc;
 
 use serde::de::DeserializeOwned;
 
-use crate::{HandlerError, HandlerTx, Record};
+use crate::{HandlerError, HandlerTx, Record, UnknownTypeError};
 
 type Handling = Pin<Box<dyn Future<Output = Result<(), HandlerError>> + Send>>;
 type Handler<Tx> = Arc<dyn Fn(Arc<Record>, HandlerTx<Tx>) -> Handling + Send + Sync>;
 
 /// The handlers of a topic's event types, for a consumer or a test. `Tx` is your driver's
-/// transaction.
+/// transaction, or [`WithoutTransaction`](crate::WithoutTransaction) of it.
 ///
-/// A type without a handler is a permanent error, and so is a payload that its handler's type
-/// cannot read. A consumer stores that message as a dead letter, which you can redrive.
+/// A type without a handler is an [`UnknownTypeError`]. A payload that its handler's type cannot
+/// read is a permanent error: a consumer stores that message as a dead letter.
 #[must_use]
 pub struct Handlers<Tx> {
     by_type: HashMap<String, Handler<Tx>>,
@@ -89,9 +89,7 @@ impl<Tx> Handlers<Tx> {
         let event_type = record.event_type();
         match self.by_type.get(event_type).or(self.otherwise.as_ref()) {
             Some(handler) => handler(record, tx),
-            None => fail(format!(
-                "no handler for event type {event_type:?}. Hint: add a handler, or ignore the type"
-            )),
+            None => Box::pin(ready(Err(UnknownTypeError::new(event_type).into()))),
         }
     }
 

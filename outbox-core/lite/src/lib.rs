@@ -53,6 +53,7 @@ mod checks;
 mod connections;
 mod conventions;
 mod dedup;
+mod delivery;
 mod driver;
 mod drivers;
 mod error;
@@ -72,11 +73,12 @@ mod writes;
 pub use connections::{Connections, Transactional};
 pub use conventions::{KEY_ENCODING_HEADER, TOMBSTONE_HEADER, TYPE_HEADER};
 pub use dedup::Dedup;
-pub use driver::{Database, Dialect, Driver, DriverError, Reply, Row};
+pub use delivery::{Delivery, WithoutTransaction};
+pub use driver::{Database, Dialect, Driver, DriverError, PoolUsage, Reply, Row};
 #[cfg(any(feature = "sea-orm1", feature = "sea-orm2"))]
 pub use drivers::sea_orm::SeaOrm;
 pub use error::OutboxError;
-pub use handler::{Class, HandlerError, HandlerTx};
+pub use handler::{Class, HandlerError, HandlerTx, UnknownTypeError};
 pub use handlers::Handlers;
 pub use invalid::InvalidMessage;
 pub use message::{Headers, Message, RESERVED_HEADERS};
@@ -95,6 +97,7 @@ pub mod internal {
     pub use crate::call::{column, Call};
     pub use crate::checks::is_topic_char;
     pub use crate::conventions::decode_key;
+    pub use crate::delivery::{delivery, EndClosing};
     pub use crate::error::{describe, setup_hint};
     pub use crate::handler::Loan;
     #[cfg(feature = "runtime")]

@@ -126,6 +126,12 @@ where
     fn rollback(&self, mut connection: Self::Transaction) -> Reply<'_, ()> {
         Box::pin(async move { C::end_transaction(&mut connection, false).await })
     }
+
+    fn pool_usage(&self) -> Option<crate::PoolUsage> {
+        let (max, state) = (self.max_size(), self.state());
+        let idle = state.idle_connections as usize;
+        Some(crate::PoolUsage::new(max, state.connections, idle))
+    }
 }
 
 convert_errors!(diesel::result::Error, |error| Self::QueryBuilderError(

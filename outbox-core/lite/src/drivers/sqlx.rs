@@ -1,6 +1,6 @@
 //! sqlx 0.8 and 0.9.
 
-use crate::{Database, Dialect, Driver, Reply, Row};
+use crate::{Database, Dialect, Driver, PoolUsage, Reply, Row};
 
 /// `$sql` makes a statement's text acceptable to that version.
 macro_rules! backend {
@@ -60,6 +60,11 @@ macro_rules! backend {
 
                 fn rollback(&self, tx: Self::Transaction) -> Reply<'_, ()> {
                     Box::pin(async move { Ok(tx.rollback().await?) })
+                }
+
+                fn pool_usage(&self) -> Option<PoolUsage> {
+                    let max = self.options().get_max_connections();
+                    Some(PoolUsage::new(max, self.size(), self.num_idle()))
                 }
             }
         };

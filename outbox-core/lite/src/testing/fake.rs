@@ -4,8 +4,10 @@ use std::future::ready;
 use std::time::Duration;
 
 use super::queue::{Delivery, Queue};
-use super::{lend, no_timer, Fake};
-use crate::{Dialect, Driver, Handlers, Message, Outbox, OutboxError, Reply, Row};
+use super::{closing, lend, no_timer, Fake};
+use crate::{
+    Dialect, Driver, Handlers, Message, Outbox, OutboxError, Reply, Row, WithoutTransaction,
+};
 
 /// Records the calls of every [`Outbox`] on this thread, until it is dropped. That covers a
 /// `#[tokio::test]` and its tasks. Give code on other threads [`FakeOutbox::outbox`].
@@ -76,6 +78,18 @@ impl<Tx> FakeOutbox<Tx> {
     pub fn subscribe(&mut self, pattern: &str, handlers: Handlers<Tx>) -> &mut Self {
         self.queue.subscribe(pattern, handlers);
         self
+    }
+
+    /// Like [`FakeOutbox::subscribe`], for handlers without a transaction.
+    pub fn subscribe_without_transaction(
+        &mut self,
+        pattern: &str,
+        handlers: Handlers<WithoutTransaction<Tx>>,
+    ) -> &mut Self
+    where
+        Tx: Send + 'static,
+    {
+        self.subscribe(pattern, closing::lending(handlers))
     }
 
     /// See [`TestOutbox::enqueued`](super::TestOutbox::enqueued).

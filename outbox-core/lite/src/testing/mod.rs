@@ -4,6 +4,7 @@
 //! - [`TestOutbox`] delivers what your code enqueued in PostgreSQL or MySQL.
 //! - [`FakeOutbox`] does the same in memory, for tests on SQLite or without a database.
 
+mod closing;
 mod fake;
 mod fake_state;
 mod outbox;
@@ -17,7 +18,7 @@ pub(crate) use fake_state::Fake;
 pub use outbox::TestOutbox;
 
 use crate::handler::Loan;
-use crate::{Handlers, Message, OutboxError};
+use crate::{Handlers, Message, OutboxError, WithoutTransaction};
 
 /// Runs the handler of a message's type once, without the inbox, and returns the transaction.
 ///
@@ -31,6 +32,18 @@ pub async fn run_handler<Tx>(
     message.validate_within(crate::limits::PAYLOAD_BYTES_CEILING)?;
     let (tx, handled) = lend(handlers, tx, message, 1).await;
     handled.map(|()| tx)
+}
+
+/// Like [`run_handler`], for handlers without a transaction. `tx` is their closing transaction.
+///
+/// # Errors
+/// As [`run_handler`].
+pub async fn run_handler_without_transaction<Tx: Send + 'static>(
+    handlers: &Handlers<WithoutTransaction<Tx>>,
+    tx: Tx,
+    message: Message,
+) -> Result<Tx, OutboxError> {
+    run_handler(&closing::lending(handlers.clone()), tx, message).await
 }
 
 async fn lend<Tx>(

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use super::queue::{Delivery, Queue};
 use super::store::Store;
-use super::{lend, no_timer};
+use super::{closing, lend, no_timer};
 use crate::call::check_transaction;
 use crate::outbox::SCHEMA;
-use crate::{Database, Driver, Handlers, Message, OutboxError};
+use crate::{Database, Driver, Handlers, Message, OutboxError, WithoutTransaction};
 
 /// Delivers the messages that are enqueued after its start to your handlers. Its login must own
 /// the schema. It sees what other connections commit, so give parallel tests separate databases.
@@ -97,6 +97,16 @@ impl<Tx: Driver + 'static> TestOutbox<Tx> {
     pub fn subscribe(&mut self, pattern: &str, handlers: Handlers<Tx>) -> &mut Self {
         self.queue.subscribe(pattern, handlers);
         self
+    }
+
+    /// Like [`TestOutbox::subscribe`], for handlers without a transaction. Unlike a consumer, it
+    /// begins the closing transaction before the handler, and commits it after the handler.
+    pub fn subscribe_without_transaction(
+        &mut self,
+        pattern: &str,
+        handlers: Handlers<WithoutTransaction<Tx>>,
+    ) -> &mut Self {
+        self.subscribe(pattern, closing::lending(handlers))
     }
 
     /// Returns the messages so far, in order, including those that were delivered.
