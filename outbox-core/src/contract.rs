@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+pub use commitsend_lite::PoolUsage;
 use uuid::Uuid;
 
 use crate::{ConsumerReport, InboxError, Record};
@@ -88,6 +89,95 @@ pub trait InboxContract<Tx: Send>: Send + Sync {
 
     /// Deletes the consumer's inbox rows that are older than `age`.
     async fn prune_consumer(&self, consumer: &str, age: Duration) -> Result<(), InboxError>;
+
+    /// Calls `inbox_requeue` for messages of one lane that have not run, in their order. After an
+    /// error, any number of the first ones may be stored.
+    async fn requeue_lane(
+        &self,
+        deferrals: &[Deferral<'_>],
+    ) -> Result<Vec<DeferralOutcome>, InboxError> {
+        let mut outcomes = Vec::with_capacity(deferrals.len());
+        for deferral in deferrals {
+            outcomes.push(self.requeue(*deferral, true).await?);
+        }
+        Ok(outcomes)
+    }
+
+    /// Returns the calls that know a process by its run. Handlers without a transaction need them.
+    fn runs(&self) -> Option<&dyn InboxRuns<Tx>> {
+        None
+    }
+
+    /// Returns the limit and the use of the inbox's pool, if it has a limit.
+    fn pool_usage(&self) -> Option<PoolUsage> {
+        None
+    }
+}
+
+/// The calls of a schema that has the table `inbox_run`. A consumer makes the others only after
+/// [`InboxRuns::fetch_lanes`] has returned `Some`.
+#[async_trait]
+pub trait InboxRuns<Tx: Send>: Send + Sync {
+    /// Takes a connection for the calls that must not wait for the pool, which get it as
+    /// `reserved`. It has no open transaction between them, and is dropped after an error.
+    async fn reserve(&self) -> Result<Tx, InboxError>;
+
+    /// Calls `inbox_fetch_lanes`. Returns `None` if the function or the privilege on it is missing.
+    async fn fetch_lanes(
+        &self,
+        reserved: Option<&mut Tx>,
+        fetch: InboxFetch<'_>,
+    ) -> Result<Option<Vec<DeferredMessage>>, InboxError>;
+
+    /// Like [`InboxContract::heartbeat`], for the process `run`, which sends one every `interval`.
+    /// The event may also be `stopping`.
+    async fn run_heartbeat(
+        &self,
+        reserved: Option<&mut Tx>,
+        heartbeat: InboxHeartbeat<'_>,
+        run: Uuid,
+        interval: Duration,
+    ) -> Result<bool, InboxError>;
+
+    /// Calls `inbox_record`. Returns an empty text if the attempt may begin, and otherwise each
+    /// message's suspect limit, separated by commas.
+    async fn record(
+        &self,
+        consumer: &str,
+        references: &str,
+        run: Uuid,
+        suspect_limit: u32,
+        alone: bool,
+    ) -> Result<String, InboxError>;
+
+    /// Like [`InboxContract::claim`], after [`InboxRuns::record`].
+    async fn claim_recorded(
+        &self,
+        tx: &mut Tx,
+        claim: InboxClaim<'_>,
+    ) -> Result<InboxTicket, InboxError>;
+
+    /// Returns the letters of the verdicts that `claim` would get now.
+    async fn peek(&self, claim: InboxClaim<'_>) -> Result<String, InboxError>;
+
+    /// Returns a digit for each of a broker's messages: `1` if its key is leaving the queue, and
+    /// `0` if the message must move there.
+    async fn draining(&self, consumer: &str, references: &str) -> Result<String, InboxError>;
+}
+
+/// The arguments of `inbox_fetch_lanes`.
+#[derive(Clone, Copy, Debug)]
+pub struct InboxFetch<'a> {
+    /// The consumer's name.
+    pub consumer: &'a str,
+    /// The process.
+    pub run: Uuid,
+    /// 32 hex digits for each lane whose lease it keeps.
+    pub held: &'a str,
+    /// The most messages to return. With 0 the call only renews and releases.
+    pub max_rows: u32,
+    /// The most messages of one lane, at least 1.
+    pub lane_rows: u32,
 }
 
 /// What a login can do with an inbox.
@@ -111,7 +201,7 @@ pub struct InboxClaim<'a> {
     pub references: &'a str,
     /// The attempts of a deferred message, or `None` for messages from the broker.
     pub attempts: Option<u32>,
-    /// Whether [`InboxContract::start`] was called.
+    /// Whether [`InboxContract::start`] or [`InboxRuns::record`] was called.
     pub started: bool,
     /// The handler's timeout.
     pub timeout: Duration,

@@ -79,7 +79,8 @@ pub use consumer_health::*;
 pub use consumer_queue::*;
 pub use contract::{
     ConsumerReady, Deferral, DeferralOutcome, DeferredMessage, EndedTransaction, InboxAccess,
-    InboxClaim, InboxCommitError, InboxContract, InboxHeartbeat, InboxTicket, SubscriptionTerms,
+    InboxClaim, InboxCommitError, InboxContract, InboxFetch, InboxHeartbeat, InboxRuns,
+    InboxTicket, PoolUsage, SubscriptionTerms,
 };
 pub use conventions::*;
 pub use dedup::{DedupAdmin, DedupHolder};

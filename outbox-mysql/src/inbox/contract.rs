@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use outbox_core::store_rules::error_text;
 use outbox_core::{
     Deferral, DeferralOutcome, DeferredMessage, EndedTransaction, Inbox, InboxAccess, InboxClaim,
-    InboxCommitError, InboxContract, InboxError, InboxHeartbeat, InboxTicket,
+    InboxCommitError, InboxContract, InboxError, InboxHeartbeat, InboxRuns, InboxTicket, PoolUsage,
 };
 use sqlx::mysql::{MySql, MySqlRow};
 use sqlx::{Connection, Decode, Executor, MySqlConnection, Row, Transaction};
@@ -17,7 +17,7 @@ use super::{MySqlInbox, failed, report_call};
 use crate::error::{has_state, is_denied, is_missing, number};
 use crate::sql::{Sql, sql};
 
-type Tx = Transaction<'static, MySql>;
+pub(super) type Tx = Transaction<'static, MySql>;
 
 /// How long a probe waits for the pool, which would retry a server that is down.
 const POOL_WAIT: Duration = Duration::from_millis(100);
@@ -34,11 +34,31 @@ const REQUEUE: &str =
 
 impl MySqlInbox {
     /// Runs statements in a transaction of their own.
-    async fn fetch(&self, sql: Sql) -> sqlx::Result<Vec<MySqlRow>> {
+    pub(super) async fn fetch(&self, sql: Sql) -> sqlx::Result<Vec<MySqlRow>> {
         let mut tx = self.pool.begin().await?;
         let rows = tx.fetch_all(sql.into_query()).await?;
         tx.commit().await?;
         Ok(rows)
+    }
+
+    /// Calls a fetch from the queue, which has its own transaction.
+    pub(super) async fn fetch_messages(
+        &self,
+        call: Sql,
+    ) -> Result<Option<Vec<DeferredMessage>>, InboxError> {
+        let mut connection = self.pool.acquire().await.map_err(failed)?;
+        let error = match connection.fetch_all(call.into_query()).await {
+            Ok(rows) => return messages(&rows).map(Some),
+            Err(error) => error,
+        };
+        // sqlx would not know if that transaction were still open.
+        if connection.execute("rollback").await.is_err() {
+            drop(connection.detach());
+        }
+        match is_setup(&error) {
+            true => Ok(None),
+            false => Err(failed(error)),
+        }
     }
 
     async fn connect_fresh(&self) -> sqlx::Result<MySqlConnection> {
@@ -185,22 +205,14 @@ impl InboxContract<Tx> for MySqlInbox {
 
     async fn claim(&self, tx: &mut Tx, claim: InboxClaim<'_>) -> Result<InboxTicket, InboxError> {
         let call = sql!(
-            "select connection_id(); \
-             call outbox_inbox_claim({consumer}, {references}, {attempts}, {started}, {timeout})",
+            "call outbox_inbox_claim({consumer}, {references}, {attempts}, {started}, {timeout})",
             consumer = claim.consumer,
             references = claim.references,
             attempts = claim.attempts,
             started = claim.started,
             timeout = millis(claim.timeout)
         );
-        let rows = tx.fetch_all(call.into_query()).await.map_err(failed)?;
-        let result = text(value(rows.get(1..).unwrap_or_default(), 0).map_err(failed)?);
-        let (verdicts, ticket) = result.split_once(' ').unwrap_or_default();
-        Ok(InboxTicket {
-            verdicts: verdicts.to_owned(),
-            ticket: ticket.to_owned(),
-            session: Some(value(&rows, 0).map_err(failed)?),
-        })
+        claim_with(tx, call).await
     }
 
     async fn commit_claimed(
@@ -266,7 +278,6 @@ impl InboxContract<Tx> for MySqlInbox {
         held: &str,
         max_rows: u32,
     ) -> Result<Option<Vec<DeferredMessage>>, InboxError> {
-        // The procedure has its own transaction.
         let call = sql!(
             "call outbox_inbox_fetch({consumer}, {run}, {held}, {max_rows})",
             consumer,
@@ -274,19 +285,7 @@ impl InboxContract<Tx> for MySqlInbox {
             held,
             max_rows
         );
-        let mut connection = self.pool.acquire().await.map_err(failed)?;
-        let error = match connection.fetch_all(call.into_query()).await {
-            Ok(rows) => return messages(&rows).map(Some),
-            Err(error) => error,
-        };
-        // sqlx would not know if that transaction were still open.
-        if connection.execute("rollback").await.is_err() {
-            drop(connection.detach());
-        }
-        match is_setup(&error) {
-            true => Ok(None),
-            false => Err(failed(error)),
-        }
+        self.fetch_messages(call).await
     }
 
     async fn requeue(
@@ -311,6 +310,15 @@ impl InboxContract<Tx> for MySqlInbox {
         value(&self.fetch(script).await.map_err(failed)?, 0).map_err(failed)
     }
 
+    fn runs(&self) -> Option<&dyn InboxRuns<Tx>> {
+        Some(self)
+    }
+
+    fn pool_usage(&self) -> Option<PoolUsage> {
+        let max = self.pool.options().get_max_connections();
+        Some(PoolUsage::new(max, self.pool.size(), self.pool.num_idle()))
+    }
+
     async fn prune_consumer(&self, consumer: &str, age: Duration) -> Result<(), InboxError> {
         loop {
             let call = sql!(
@@ -328,6 +336,18 @@ impl InboxContract<Tx> for MySqlInbox {
     }
 }
 
+pub(super) async fn claim_with(tx: &mut Tx, call: Sql) -> Result<InboxTicket, InboxError> {
+    let call = Sql::join([Sql::fixed("select connection_id()"), call], "; ", "");
+    let rows = tx.fetch_all(call.into_query()).await.map_err(failed)?;
+    let result = text(value(rows.get(1..).unwrap_or_default(), 0).map_err(failed)?);
+    let (verdicts, ticket) = result.split_once(' ').unwrap_or_default();
+    Ok(InboxTicket {
+        verdicts: verdicts.to_owned(),
+        ticket: ticket.to_owned(),
+        session: Some(value(&rows, 0).map_err(failed)?),
+    })
+}
+
 /// Returns the warning of `outbox_inbox_check`.
 async fn check_on(
     connection: &mut MySqlConnection,
@@ -338,7 +358,7 @@ async fn check_on(
     Ok(warning.map(text))
 }
 
-fn messages(rows: &[MySqlRow]) -> Result<Vec<DeferredMessage>, InboxError> {
+pub(super) fn messages(rows: &[MySqlRow]) -> Result<Vec<DeferredMessage>, InboxError> {
     let message = |row: &MySqlRow| {
         Ok(DeferredMessage {
             reference: text(row.try_get_unchecked(0)?),
@@ -364,15 +384,18 @@ fn is_setup(error: &sqlx::Error) -> bool {
 }
 
 /// Returns a column of the first row. The types of a procedure's results differ between servers.
-fn value<T: for<'r> Decode<'r, MySql>>(rows: &[MySqlRow], column: usize) -> sqlx::Result<T> {
+pub(super) fn value<T: for<'r> Decode<'r, MySql>>(
+    rows: &[MySqlRow],
+    column: usize,
+) -> sqlx::Result<T> {
     let row = rows.first().ok_or(sqlx::Error::RowNotFound)?;
     row.try_get_unchecked(column)
 }
 
-fn text(bytes: Vec<u8>) -> String {
+pub(super) fn text(bytes: Vec<u8>) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-fn millis(time: Duration) -> i64 {
+pub(super) fn millis(time: Duration) -> i64 {
     time.as_millis().try_into().unwrap_or(i64::MAX)
 }

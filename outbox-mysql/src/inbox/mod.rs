@@ -3,6 +3,7 @@
 mod admin;
 mod append;
 mod contract;
+mod runs;
 
 use std::collections::HashMap;
 

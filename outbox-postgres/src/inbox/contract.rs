@@ -5,7 +5,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use outbox_core::{
     ConsumerReport, Deferral, DeferralOutcome, DeferredMessage, EndedTransaction, InboxAccess,
-    InboxClaim, InboxCommitError, InboxContract, InboxError, InboxHeartbeat, InboxTicket,
+    InboxClaim, InboxCommitError, InboxContract, InboxError, InboxHeartbeat, InboxRuns,
+    InboxTicket, PoolUsage,
 };
 use outbox_migrations::{in_schema, quote_identifier, quote_literal};
 use sqlx::postgres::{PgArguments, PgRow, Postgres};
@@ -16,9 +17,8 @@ use uuid::Uuid;
 
 use super::consumers::REPORT;
 use super::{BEGIN, Letter, PRUNE_ROWS, PostgresInbox, aborted, code, failed};
-use crate::connect::charset::storable;
 
-type Tx = Transaction<'static, Postgres>;
+pub(super) type Tx = Transaction<'static, Postgres>;
 
 /// How long a probe waits for the pool, which would retry a server that is down.
 const POOL_WAIT: Duration = Duration::from_millis(100);
@@ -39,7 +39,7 @@ const REQUEUE: &str = "select outcome, attempts, error from {schema}.inbox_reque
 
 /// The start of a simple query. Its statements share one transaction and one round trip, and a
 /// pooler keeps them on one backend. sqlx reads `bytea` only as hex.
-const FETCH: &str = r#"set transaction isolation level read committed;
+pub(super) const FETCH: &str = r#"set transaction isolation level read committed;
     set local bytea_output = hex;
     select reference, attempts, alone, "partition", "offset", key, payload, envelope from"#;
 
@@ -66,12 +66,12 @@ const PRUNE: &str = "select {schema}.prune_inbox($1, $2 * interval '1 second', $
 
 impl PostgresInbox {
     /// A statement that is not on the path of a healthy message.
-    fn call(&self, sql: &str) -> Query<'static, Postgres, PgArguments> {
+    pub(super) fn call(&self, sql: &str) -> Query<'static, Postgres, PgArguments> {
         sqlx::query(AssertSqlSafe(in_schema(sql, self.schema()))).persistent(false)
     }
 
     /// Runs one statement in a transaction of its own.
-    async fn fetch(
+    pub(super) async fn fetch(
         &self,
         query: Query<'_, Postgres, PgArguments>,
     ) -> Result<Vec<PgRow>, InboxError> {
@@ -132,9 +132,23 @@ impl PostgresInbox {
         deferral: Deferral<'_>,
         uses_attempt: Option<bool>,
     ) -> Result<DeferralOutcome, InboxError> {
-        let (record, mut tx) = (deferral.record, self.begin_own(BEGIN).await?);
+        let mut tx = self.begin_own(BEGIN).await?;
+        let outcome = self.take_over_in(&mut tx, deferral, uses_attempt).await?;
+        tx.commit()
+            .await
+            .map_err(|error| self.convert_error(error))?;
+        Ok(outcome)
+    }
+
+    async fn take_over_in(
+        &self,
+        tx: &mut PgConnection,
+        deferral: Deferral<'_>,
+        uses_attempt: Option<bool>,
+    ) -> Result<DeferralOutcome, InboxError> {
+        let record = deferral.record;
         let deferred = async {
-            let letter = Letter::new(&mut tx, record, deferral.error.unwrap_or_default()).await?;
+            let letter = Letter::new(tx, record, deferral.error.unwrap_or_default()).await?;
             let query = self
                 .call(uses_attempt.map_or(DEFER, |_| REQUEUE))
                 .bind(deferral.consumer)
@@ -157,8 +171,7 @@ impl PostgresInbox {
                 Some(uses_attempt) => query.bind(uses_attempt),
                 None => query.bind(int(deferral.max_pending)),
             };
-            let row = query.bind(deferral.block_key).fetch_one(&mut *tx).await?;
-            tx.commit().await?;
+            let row = query.bind(deferral.block_key).fetch_one(tx).await?;
             Ok((row.try_get(0)?, row.try_get(1)?, row.try_get(2)?))
         };
         let (outcome, attempts, error): (String, Option<i32>, Option<String>) =
@@ -167,8 +180,20 @@ impl PostgresInbox {
         DeferralOutcome::parse(&outcome, attempts, error.unwrap_or_default())
     }
 
+    /// Reads the result of a fetch from the queue.
+    pub(super) fn fetched(
+        &self,
+        rows: sqlx::Result<Vec<PgRow>>,
+    ) -> Result<Option<Vec<DeferredMessage>>, InboxError> {
+        match rows {
+            Ok(rows) => messages(&rows).map(Some),
+            Err(error) if is_setup(&error) => Ok(None),
+            Err(error) => Err(self.convert_error(error)),
+        }
+    }
+
     /// Only a login that may write the table can store the rates.
-    async fn write_report(
+    pub(super) async fn write_report(
         &self,
         tx: &mut PgConnection,
         consumer: &str,
@@ -281,13 +306,7 @@ impl InboxContract<Tx> for PostgresInbox {
             .bind(claim.started)
             .bind(long(claim.timeout.as_millis()));
         let rows = query.fetch_all(&mut **tx).await;
-        let result: String = value(&rows.map_err(|error| self.convert_error(error))?)?;
-        let (verdicts, ticket) = result.split_once(' ').unwrap_or_default();
-        Ok(InboxTicket {
-            verdicts: verdicts.to_owned(),
-            ticket: ticket.to_owned(),
-            session: None,
-        })
+        ticket(&rows.map_err(|error| self.convert_error(error))?)
     }
 
     async fn commit_claimed(
@@ -357,11 +376,7 @@ impl InboxContract<Tx> for PostgresInbox {
         let (consumer, held) = (quote_literal(consumer), quote_literal(held));
         let fetch =
             format!("{FETCH} {schema}.inbox_fetch({consumer}, '{run}', {held}, {max_rows})");
-        match self.pool().fetch_all(AssertSqlSafe(fetch)).await {
-            Ok(rows) => messages(&rows).map(Some),
-            Err(error) if is_setup(&error) => Ok(None),
-            Err(error) => Err(self.convert_error(error)),
-        }
+        self.fetched(self.pool().fetch_all(AssertSqlSafe(fetch)).await)
     }
 
     async fn requeue(
@@ -372,25 +387,31 @@ impl InboxContract<Tx> for PostgresInbox {
         self.take_over(deferral, Some(uses_attempt)).await
     }
 
+    async fn requeue_lane(
+        &self,
+        deferrals: &[Deferral<'_>],
+    ) -> Result<Vec<DeferralOutcome>, InboxError> {
+        let (mut tx, mut outcomes) = (self.begin_own(BEGIN).await?, Vec::new());
+        for deferral in deferrals {
+            outcomes.push(self.take_over_in(&mut tx, *deferral, Some(true)).await?);
+        }
+        tx.commit()
+            .await
+            .map_err(|error| self.convert_error(error))?;
+        Ok(outcomes)
+    }
+
     async fn heartbeat(&self, heartbeat: InboxHeartbeat<'_>) -> Result<bool, InboxError> {
-        let (consumer, mut tx) = (heartbeat.consumer, self.begin_own(BEGIN).await?);
-        let sent = async {
-            let instance = storable(&mut tx, heartbeat.instance).await?;
-            if let Some(report) = heartbeat.report {
-                self.write_report(&mut tx, consumer, &instance, report)
-                    .await?;
-            }
-            let query = self
-                .call("select {schema}.inbox_heartbeat($1, $2, $3, $4)")
-                .bind(consumer)
-                .bind(instance)
-                .bind(heartbeat.event)
-                .bind(long(heartbeat.lost));
-            let row = query.fetch_one(&mut *tx).await?;
-            tx.commit().await?;
-            row.try_get(0)
-        };
-        sent.await.map_err(|error| self.convert_error(error))
+        self.commit_heartbeat(heartbeat, None).await
+    }
+
+    fn runs(&self) -> Option<&dyn InboxRuns<Tx>> {
+        Some(self)
+    }
+
+    fn pool_usage(&self) -> Option<PoolUsage> {
+        let max = self.pool.options().get_max_connections();
+        Some(PoolUsage::new(max, self.pool.size(), self.pool.num_idle()))
     }
 
     async fn prune_consumer(&self, consumer: &str, age: Duration) -> Result<(), InboxError> {
@@ -419,6 +440,16 @@ fn is_setup(error: &sqlx::Error) -> bool {
     )
 }
 
+pub(super) fn ticket(rows: &[PgRow]) -> Result<InboxTicket, InboxError> {
+    let result: String = value(rows)?;
+    let (verdicts, ticket) = result.split_once(' ').unwrap_or_default();
+    Ok(InboxTicket {
+        verdicts: verdicts.to_owned(),
+        ticket: ticket.to_owned(),
+        session: None,
+    })
+}
+
 fn messages(rows: &[PgRow]) -> Result<Vec<DeferredMessage>, InboxError> {
     let message = |row: &PgRow| {
         Ok(DeferredMessage {
@@ -437,7 +468,7 @@ fn messages(rows: &[PgRow]) -> Result<Vec<DeferredMessage>, InboxError> {
 }
 
 /// Returns the result of a function.
-fn value<T>(rows: &[PgRow]) -> Result<T, InboxError>
+pub(super) fn value<T>(rows: &[PgRow]) -> Result<T, InboxError>
 where
     T: for<'r> sqlx::Decode<'r, Postgres> + sqlx::Type<Postgres>,
 {
@@ -445,10 +476,10 @@ where
     row.and_then(|row| row.try_get(0)).map_err(failed)
 }
 
-fn int(number: u32) -> i32 {
+pub(super) fn int(number: u32) -> i32 {
     number.try_into().unwrap_or(i32::MAX)
 }
 
-fn long(number: impl TryInto<i64>) -> i64 {
+pub(super) fn long(number: impl TryInto<i64>) -> i64 {
     number.try_into().unwrap_or(i64::MAX)
 }

@@ -13,6 +13,7 @@ mod consumers;
 mod contract;
 mod install;
 mod pool;
+mod runs;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -99,7 +100,7 @@ const PRUNE: &str = "with recursive consumers (name) as (
 ///
 /// `outbox migrate` creates them. Without an outbox, [`PostgresInbox::migrate`] does. A consumer
 /// needs only `outbox_writer`. [`Inbox::accept`] and [`PostgresInbox::prune`] use the tables
-/// directly, and `docs/guides/consumer.md` lists the privileges for that.
+/// directly, and `docs/clients/rust.md` lists the privileges for that.
 #[derive(Clone, Debug)]
 pub struct PostgresInbox {
     pool: PgPool,

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use commitsend_lite::internal::{describe, setup_hint};
+use commitsend_lite::internal::{Call, describe, setup_hint};
 use commitsend_lite::{Database, Dialect, Driver, DriverError, OutboxError, Row};
 use outbox_core::store_rules::error_text;
 use outbox_core::{
     Deferral, DeferralOutcome, DeferredMessage, EndedTransaction, Inbox, InboxAccess, InboxClaim,
-    InboxCommitError, InboxContract, InboxError, InboxHeartbeat, InboxTicket,
+    InboxCommitError, InboxContract, InboxError, InboxHeartbeat, InboxRuns, InboxTicket, PoolUsage,
 };
 use uuid::Uuid;
 
@@ -21,8 +21,9 @@ const ENDED: &str = "the handler ended its transaction";
 const PRUNE_ROWS: i64 = 10_000;
 
 /// The columns of `inbox_fetch` and `inbox_due`.
-const MESSAGE_TEXTS: [&str; 5] = ["reference", "attempts", "alone", "partition", "offset"];
-const MESSAGE_BYTES: [&str; 3] = ["key", "payload", "envelope"];
+pub(super) const MESSAGE_TEXTS: [&str; 5] =
+    ["reference", "attempts", "alone", "partition", "offset"];
+pub(super) const MESSAGE_BYTES: [&str; 3] = ["key", "payload", "envelope"];
 
 /// A transaction id names the backend behind a pooler too.
 const TERMINATE: &str = "select pg_catalog.boolsend(pg_catalog.pg_terminate_backend(pid))
@@ -30,6 +31,42 @@ const TERMINATE: &str = "select pg_catalog.boolsend(pg_catalog.pg_terminate_back
     where backend_xid = pg_catalog.convert_from($1::bytea, 'UTF8')::xid8::xid";
 
 impl<D: Database> DatabaseInbox<D> {
+    /// Commits a fetch from the queue, and reads its result.
+    pub(super) async fn fetched(
+        &self,
+        tx: D::Transaction,
+        rows: Result<Vec<Row>, DriverError>,
+    ) -> Result<Option<Vec<DeferredMessage>>, InboxError> {
+        if rows
+            .as_ref()
+            .is_err_and(|error| setup_hint(&**error).is_some())
+        {
+            return Ok(None);
+        }
+        let messages = self.finish(tx, rows).await?.into_iter().map(message);
+        messages.collect::<Result<_, _>>().map(Some)
+    }
+
+    pub(super) async fn report_in(
+        &self,
+        tx: &mut D::Transaction,
+        heartbeat: InboxHeartbeat<'_>,
+    ) -> Result<(), InboxError> {
+        if let Some(report) = heartbeat.report {
+            let mut call = self
+                .call(tx, "report_consumer", heartbeat.consumer)
+                .time(report.waits_since)
+                .optional("bigint", report.waiting)
+                .value("text", heartbeat.instance);
+            if tx.dialect() == Dialect::MySql {
+                call = call.optional("float8", report.applied_per_second);
+                call = call.optional("float8", report.arrived_per_second);
+            }
+            call.perform(tx).await.map_err(InboxError::Other)?;
+        }
+        Ok(())
+    }
+
     /// Calls `inbox_requeue` with `uses_attempt`, and `inbox_defer` without.
     async fn take_over(
         &self,
@@ -82,6 +119,22 @@ impl<D: Database> DatabaseInbox<D> {
     }
 }
 
+pub(super) async fn claim_with(tx: &mut dyn Driver, call: Call) -> Result<InboxTicket, InboxError> {
+    let mut session = None;
+    if tx.dialect() == Dialect::MySql {
+        let sql = "select cast(connection_id() as binary)";
+        let rows = tx.query(sql, &Row::new()).await;
+        session = Some(value(&rows.map_err(InboxError::Other)?, 0)?);
+    }
+    let result: String = value(&call.run(tx).await.map_err(InboxError::Other)?, 0)?;
+    let (verdicts, ticket) = result.split_once(' ').unwrap_or_default();
+    Ok(InboxTicket {
+        verdicts: verdicts.to_owned(),
+        ticket: ticket.to_owned(),
+        session,
+    })
+}
+
 /// Fails outside the ticket's transaction. On PostgreSQL it needs no privilege, so it works in any
 /// role that the handler has set.
 async fn verify(tx: &mut dyn Driver, ticket: &InboxTicket) -> Result<(), DriverError> {
@@ -103,7 +156,7 @@ fn ended(dialect: Dialect, error: &DriverError) -> Option<EndedTransaction> {
     })
 }
 
-fn message(mut row: Row) -> Result<DeferredMessage, InboxError> {
+pub(super) fn message(mut row: Row) -> Result<DeferredMessage, InboxError> {
     let mut last = || row.pop().flatten();
     let (envelope, payload, key) = (last(), last(), last());
     let rows = [row];
@@ -119,7 +172,7 @@ fn message(mut row: Row) -> Result<DeferredMessage, InboxError> {
     })
 }
 
-fn long(time: Duration) -> i64 {
+pub(super) fn long(time: Duration) -> i64 {
     time.as_millis().try_into().unwrap_or(i64::MAX)
 }
 
@@ -188,25 +241,13 @@ impl<D: Database> InboxContract<D::Transaction> for DatabaseInbox<D> {
         tx: &mut D::Transaction,
         claim: InboxClaim<'_>,
     ) -> Result<InboxTicket, InboxError> {
-        let mut session = None;
-        if tx.dialect() == Dialect::MySql {
-            let sql = "select cast(connection_id() as binary)";
-            let rows = tx.query(sql, &Row::new()).await;
-            session = Some(value(&rows.map_err(InboxError::Other)?, 0)?);
-        }
         let call = self
             .call(tx, "inbox_claim", claim.consumer)
             .value("text", claim.references)
             .optional("integer", claim.attempts.map(int))
             .value("boolean", u8::from(claim.started))
             .value("bigint", long(claim.timeout));
-        let result: String = value(&call.run(tx).await.map_err(InboxError::Other)?, 0)?;
-        let (verdicts, ticket) = result.split_once(' ').unwrap_or_default();
-        Ok(InboxTicket {
-            verdicts: verdicts.to_owned(),
-            ticket: ticket.to_owned(),
-            session,
-        })
+        claim_with(tx, call).await
     }
 
     async fn commit_claimed(
@@ -283,14 +324,7 @@ impl<D: Database> InboxContract<D::Transaction> for DatabaseInbox<D> {
             .value("uuid", run.simple());
         let call = call.value("text", held).value("integer", int(max_rows));
         let rows = call.table(&mut tx, &MESSAGE_TEXTS, &MESSAGE_BYTES).await;
-        if rows
-            .as_ref()
-            .is_err_and(|error| setup_hint(&**error).is_some())
-        {
-            return Ok(None);
-        }
-        let messages = self.finish(tx, rows).await?.into_iter().map(message);
-        messages.collect::<Result<_, _>>().map(Some)
+        self.fetched(tx, rows).await
     }
 
     async fn requeue(
@@ -303,18 +337,7 @@ impl<D: Database> InboxContract<D::Transaction> for DatabaseInbox<D> {
 
     async fn heartbeat(&self, heartbeat: InboxHeartbeat<'_>) -> Result<bool, InboxError> {
         let (consumer, mut tx) = (heartbeat.consumer, self.begin().await?);
-        if let Some(report) = heartbeat.report {
-            let mut call = self
-                .call(&tx, "report_consumer", consumer)
-                .time(report.waits_since)
-                .optional("bigint", report.waiting)
-                .value("text", heartbeat.instance);
-            if tx.dialect() == Dialect::MySql {
-                call = call.optional("float8", report.applied_per_second);
-                call = call.optional("float8", report.arrived_per_second);
-            }
-            call.perform(&mut tx).await.map_err(InboxError::Other)?;
-        }
+        self.report_in(&mut tx, heartbeat).await?;
         let call = self
             .call(&tx, "inbox_heartbeat", consumer)
             .value("text", heartbeat.instance)
@@ -322,6 +345,14 @@ impl<D: Database> InboxContract<D::Transaction> for DatabaseInbox<D> {
             .value("bigint", heartbeat.lost);
         let rows = call.run(&mut tx).await;
         is_true(&self.finish(tx, rows).await?, 0)
+    }
+
+    fn runs(&self) -> Option<&dyn InboxRuns<D::Transaction>> {
+        Some(self)
+    }
+
+    fn pool_usage(&self) -> Option<PoolUsage> {
+        self.database.pool_usage()
     }
 
     async fn prune_consumer(&self, consumer: &str, age: Duration) -> Result<(), InboxError> {

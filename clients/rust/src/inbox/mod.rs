@@ -1,6 +1,7 @@
 //! The consumer's inbox on any driver.
 
 mod contract;
+mod runs;
 
 use async_trait::async_trait;
 use commitsend_lite::internal::{Call, column};
