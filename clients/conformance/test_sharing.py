@@ -36,15 +36,23 @@ def test_last_free_worker_takes_every_other_key(
 def test_hot_key_delays_only_its_own_partition(
     db: Db, broker: Kafka, consume: Start, service: Service
 ) -> None:
-    broker.publish(service.record("hot", n) for n in range(100))
+    others = [key for key in KEYS if broker.partition(key) != broker.partition("hot")]
+
+    def expect_others(numbers: range) -> None:
+        broker.publish(record(key, n) for n in numbers for key in others)
+        expected = dict.fromkeys(others, [*range(numbers.stop)]).items()
+        consumer.until(lambda: expected <= db.by_key().items(), "the other partitions are applied")
+
+    # The key is stuck at first, and then advances too slowly to finish during this test.
+    broker.publish(service.record("hot", n, sleep_ms=50) for n in range(3000))
     consumer = consume(MAX_PENDING=12)
     service.until_called(consumer)
-    others = {key: [*range(8)] for key in KEYS if broker.partition(key) != broker.partition("hot")}
-    broker.publish(record(key, n) for n in range(8) for key in others)
-    consumer.until(lambda: db.by_key() == others, "the other partitions are applied")
+    expect_others(range(6))
     service.respond()
-    consumer.until(lambda: db.applied() >= 100 + 8 * len(others), "the partition resumes")
-    assert db.by_key() == others | {"hot": [*range(100)]}
+    consumer.until(lambda: len(db.by_key().get("hot", [])) >= 40, "the partition resumes")
+    expect_others(range(6, 12))
+    hot = db.by_key()["hot"]
+    assert hot == [*range(len(hot))]
 
 
 @on(brokers=ON_BROKERS)
