@@ -21,6 +21,7 @@ from test_drivers import KINDS
 
 import commitsend
 from commitsend import Message, TransactionAbortedError, aio
+from commitsend._drivers.bridge import entered
 from commitsend.testing import (
     AsyncTestOutbox,
     FakeOutbox,
@@ -104,6 +105,41 @@ def test_drain_delivers_in_order_and_rolls_back_a_failure(run):
         assert [m.json() for m in await done(outbox.enqueued())] == [1, 0, 2, 0, 3]
 
     run(scenario)
+
+
+def test_drain_repeats_a_handlers_call_but_not_its_closing_transaction(run):
+    async def scenario(db, outbox):
+        calls = []
+
+        async def handle(message, delivery):
+            calls.append(message.attempt)
+            with suppress(KeyError):
+                async with entered(delivery.transaction(), db.is_async) as tx:
+                    await db.query(tx, f"insert into effect (note) values ('{len(calls)}')")
+                    if message.attempt == 1:
+                        raise KeyError("swallowed")
+            if len(calls) == 3:
+                raise ValueError("after the commit")
+
+        db.subscribe(handle, "t", transactional=False)
+        await db.call(db.tx, "enqueue", "t", 1)
+        with pytest.raises(KeyError, match="swallowed"):
+            await done(outbox.drain())
+        with pytest.raises(ValueError, match="after the commit"):
+            await done(outbox.drain(twice=True))
+        assert await done(outbox.drain()) == 0
+        assert (calls, await db.query(db.tx, "select note from effect")) == ([1, 2, 2], ["3"])
+
+    run(scenario)
+
+
+def test_documented_handler_without_a_transaction_charges_and_records():
+    page = (Path(__file__).parents[3] / "docs/clients/python.md").read_text("utf-8")
+    [code] = [b for b in re.findall(r"```python\n(.*?)```", page, re.S) if "delivery" in b]
+    names, tx = {"bank": Mock(), "url": ""}, Mock()
+    exec(code, names)
+    run_handler(names["charge"], tx, "orders", {"id": 42}, transactional=False)
+    assert tx.execute.call_args.args[1] == [names["bank"].charge.return_value.id]
 
 
 def test_advance_moves_delays_expiry_timers_and_dedup_windows(run):

@@ -8,28 +8,35 @@ from .. import _fake
 from .._drivers.bridge import finish
 from . import _memory
 from ._database import DatabaseStore
-from ._delivery import Delivery
 from ._message import EnqueuedMessage
+from ._player import Player
 
 
-def _delivery(
+def _player(
     connection: object, is_async: bool, schema: str, session_options: Mapping[str, Any] | None
-) -> Delivery:
+) -> Player:
     options = session_options or {}
     if (memory := _memory.active()) is not None:
-        return Delivery(_memory.MemoryStore(memory, connection, is_async, options), is_async)
-    return Delivery(DatabaseStore(connection, is_async, schema, options), is_async)
+        return Player(_memory.MemoryStore(memory, connection, is_async, options), is_async)
+    return Player(DatabaseStore(connection, is_async, schema, options), is_async)
 
 
 class _Base:
     __test__ = False  # Keeps pytest from collecting the class.
-    _delivery: Delivery
+    _player: Player
 
     def subscribe(
-        self, handler: Callable[[Any, Any], object], *topics: str, batch: bool = False
+        self,
+        handler: Callable[[Any, Any], object],
+        *topics: str,
+        batch: bool = False,
+        transactional: bool = True,
     ) -> None:
-        """Adds a consumer of `topics`. With `batch`, its handler receives a list of messages."""
-        self._delivery.subscribe(handler, topics, batch)
+        """Adds a consumer of `topics`. With `batch`, its handler receives a list of messages.
+
+        With `transactional=False`, it receives a `Delivery` in place of `tx`.
+        """
+        self._player.subscribe(handler, topics, batch, transactional)
 
 
 class TestOutbox(_Base):
@@ -50,42 +57,43 @@ class TestOutbox(_Base):
         schema: str = "outbox",
         session_options: Mapping[str, Any] | None = None,
     ) -> None:
-        self._delivery = _delivery(connection, False, schema, session_options)
-        finish(self._delivery.start())
+        self._player = _player(connection, False, schema, session_options)
+        finish(self._player.start())
 
     def enqueued(self) -> list[EnqueuedMessage]:
         """Returns the messages so far, delivered or not."""
-        return finish(self._delivery.enqueued())
+        return finish(self._player.enqueued())
 
     def drain(self, *, twice: bool = False) -> int:
         """Fires due timers and delivers due messages until none is left. Returns how many.
 
         Each handler runs in a savepoint. Its error rolls that back and is raised, and the next
         drain tries the message again. With `twice`, each handler first runs and is rolled back, as
-        after a crash before the commit.
+        after a crash before the commit. Of a handler without a transaction, only the closing
+        transaction is rolled back.
         """
-        return finish(self._delivery.drain(twice))
+        return finish(self._player.drain(twice))
 
     def advance(self, duration: timedelta) -> None:
         """Moves time forward for delays, expiry, timers and dedup windows. It delivers nothing."""
-        finish(self._delivery.advance(duration))
+        finish(self._player.advance(duration))
 
     def fire_timer(self, name: str) -> None:
         """Enqueues a timer's message now. Raises `LookupError` if no such timer is waiting."""
-        finish(self._delivery.fire_timer(name))
+        finish(self._player.fire_timer(name))
 
     def reset(self) -> None:
         """Empties the outbox as the function `reset` does. The subscribers stay."""
-        finish(self._delivery.reset())
+        finish(self._player.reset())
 
 
 class AsyncTestOutbox(_Base):
     """`TestOutbox` for an asyncio connection and async handlers. Create it with `start`."""
 
-    def __init__(self, _delivery: Delivery, /) -> None:
-        if not isinstance(_delivery, Delivery):
+    def __init__(self, _player: Player, /) -> None:
+        if not isinstance(_player, Player):
             raise TypeError("AsyncTestOutbox has no constructor. Hint: await its method `start`")
-        self._delivery = _delivery
+        self._player = _player
 
     @classmethod
     async def start(
@@ -96,29 +104,29 @@ class AsyncTestOutbox(_Base):
         session_options: Mapping[str, Any] | None = None,
     ) -> Self:
         """Returns an outbox that sees what is enqueued from now on."""
-        delivery = _delivery(connection, True, schema, session_options)
+        delivery = _player(connection, True, schema, session_options)
         await delivery.start()
         return cls(delivery)
 
     async def enqueued(self) -> list[EnqueuedMessage]:
         """See `TestOutbox.enqueued`."""
-        return await self._delivery.enqueued()
+        return await self._player.enqueued()
 
     async def drain(self, *, twice: bool = False) -> int:
         """See `TestOutbox.drain`."""
-        return await self._delivery.drain(twice)
+        return await self._player.drain(twice)
 
     async def advance(self, duration: timedelta) -> None:
         """See `TestOutbox.advance`."""
-        await self._delivery.advance(duration)
+        await self._player.advance(duration)
 
     async def fire_timer(self, name: str) -> None:
         """See `TestOutbox.fire_timer`."""
-        await self._delivery.fire_timer(name)
+        await self._player.fire_timer(name)
 
     async def reset(self) -> None:
         """See `TestOutbox.reset`."""
-        await self._delivery.reset()
+        await self._player.reset()
 
 
 class FakeOutbox(TestOutbox):
@@ -136,7 +144,7 @@ class FakeOutbox(TestOutbox):
     ) -> None:
         self._memory = _memory.Memory()
         store = _memory.MemoryStore(self._memory, connection, False, session_options or {})
-        self._delivery = Delivery(store, is_async=False)
+        self._player = Player(store, is_async=False)
         self._outer: list[_fake.Fake | None] = []
 
     def __enter__(self) -> Self:
@@ -154,9 +162,9 @@ def reset(connection: object, *, schema: str = "outbox") -> None:
     Raises:
         RuntimeError: The store has a destination, so a relay delivers from it.
     """
-    finish(_delivery(connection, False, schema, None).reset())
+    finish(_player(connection, False, schema, None).reset())
 
 
 async def reset_async(connection: object, *, schema: str = "outbox") -> None:
     """`reset` for an asyncio connection."""
-    await _delivery(connection, True, schema, None).reset()
+    await _player(connection, True, schema, None).reset()

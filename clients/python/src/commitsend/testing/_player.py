@@ -1,8 +1,8 @@
 """Plays the relay and the consumers of a test."""
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import nullcontext, suppress
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from contextlib import asynccontextmanager, nullcontext, suppress
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 from typing import Any, NamedTuple
@@ -12,7 +12,7 @@ from .._message import require_text
 from .._mysql import uuid7
 from .._tracing import trace_context
 from ..consumer import ReceivedMessage, RetryAfter, Unavailable
-from ._handler import call
+from ._handler import call, delivery
 from ._message import EnqueuedMessage, to_received
 from ._store import Store, Stored
 
@@ -40,6 +40,7 @@ class _Subscriber:
     handler: Callable[[Any, Any], object]
     topics: frozenset[str]
     batch: bool
+    transactional: bool
     applied: set[UUID] = field(default_factory=set)
     failures: Counter[UUID] = field(default_factory=Counter)
 
@@ -48,7 +49,7 @@ class _Subscriber:
         return message.topic in self.topics and message.id not in self.applied
 
 
-class Delivery:
+class Player:
     """The logic of `TestOutbox` and `AsyncTestOutbox`."""
 
     def __init__(self, store: Store, is_async: bool) -> None:
@@ -64,14 +65,18 @@ class Delivery:
             self._start = await self._store.last_seq()
 
     def subscribe(
-        self, handler: Callable[[Any, Any], object], topics: Sequence[str], batch: bool
+        self,
+        handler: Callable[[Any, Any], object],
+        topics: Sequence[str],
+        batch: bool,
+        transactional: bool,
     ) -> None:
         if not callable(handler):
             raise TypeError("handler must be a function")
         if not topics:
             raise ValueError('subscribe has no topic. Hint: call subscribe(handler, "orders")')
         names = frozenset(require_text("topic", topic) for topic in topics)
-        self._subscribers.append(_Subscriber(handler, names, batch))
+        self._subscribers.append(_Subscriber(handler, names, batch, transactional))
 
     async def enqueued(self) -> list[EnqueuedMessage]:
         async with self._store.session():
@@ -150,8 +155,7 @@ class Delivery:
         ids = [entry.stored.message.id for entry in batch]
         try:
             if twice:
-                with suppress(_CrashError):
-                    await self._attempt(subscriber, batch, crash=True)
+                await self._attempt(subscriber, batch, crash=True)
             await self._attempt(subscriber, batch, crash=False)
         except Exception as error:
             if not isinstance(error, Unavailable | RetryAfter):
@@ -164,9 +168,19 @@ class Delivery:
             to_received(message, time + offset, subscriber.failures[message.id] + 1)
             for (_, time, message), offset in batch
         ]
-        async with self._store.attempt() as tx:
+
+        @asynccontextmanager
+        async def transaction() -> AsyncIterator[object]:
+            # The handler must not see the crash, which it might answer with a compensation.
+            with suppress(_CrashError):
+                async with self._store.attempt() as tx:
+                    yield tx
+                    if crash:
+                        raise _CrashError
+                subscriber.applied.update(message.id for message in messages)
+
+        block = transaction() if subscriber.transactional else delivery(transaction, self._is_async)
+        async with block as argument:
             with trace_context(messages[0].headers) if len(batch) == 1 else nullcontext():
-                argument = messages if subscriber.batch else messages[0]
-                await call(subscriber.handler, (argument, tx), self._is_async)
-            if crash:
-                raise _CrashError
+                given = messages if subscriber.batch else messages[0]
+                await call(subscriber.handler, (given, argument), self._is_async)
