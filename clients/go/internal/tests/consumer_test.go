@@ -1,6 +1,7 @@
 package tests
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -67,7 +68,7 @@ func startWith[Tx, Handler any](
 	run func(context.Context, *consumer.Inbox[Tx], *consumer.Source, consumer.Config, Handler) error,
 	inbox *consumer.Inbox[Tx], config consumer.Config, handler Handler,
 ) *mockBroker {
-	config.Logger = slog.New(slog.NewTextHandler(os.Stderr, nil))
+	config.Logger = cmp.Or(config.Logger, slog.New(slog.NewTextHandler(os.Stderr, nil)))
 	running, cancel := context.WithCancel(ctx)
 	result := make(chan error, 1)
 	b := &mockBroker{opened: make(chan struct{})}
@@ -331,6 +332,8 @@ func TestRunRejectsInvalidSetup(t *testing.T) {
 		"Config.Instance":      {Name: "a", Instance: strings.Repeat("a", 64)},
 		"Config.Workers is -1": {Name: "a", Workers: -1},
 		"Config.OnDead":        {Name: "a", OnDead: "block"},
+		"Config.OnUnknownType": {Name: "a", OnUnknownType: "skip"},
+		"Config.Connections":   {Name: "a", Connections: -1},
 		"alias MinBackoff":     {Name: "a", InitialBackoff: 1, MinBackoff: 2},
 		"run `outbox init`":    {Name: "a"},
 	} {

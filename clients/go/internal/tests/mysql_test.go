@@ -63,6 +63,11 @@ func TestMySQL(t *testing.T) {
 	t.Run("timeout", func(t *testing.T) { mysqlTimeout(t, db) })
 	t.Run("deferred message", func(t *testing.T) { expectUnchangedRetry(t, mysqloutbox.NewInbox(db)) })
 	t.Run("queued batch", func(t *testing.T) { expectPostponedBatch(t, mysqloutbox.NewInbox(db)) })
+	t.Run("without a transaction", func(t *testing.T) {
+		small := openMySQL(t, name)
+		small.SetMaxOpenConns(3)
+		expectManyHandlers(t, mysqloutbox.NewInbox(small))
+	})
 	t.Run("dead letters", func(t *testing.T) { mysqlDeadLetters(t, db) })
 	t.Run("progress and retention", func(t *testing.T) { mysqlMaintenance(t, db) })
 	t.Run("missing schema", func(t *testing.T) {
