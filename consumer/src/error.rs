@@ -41,6 +41,15 @@ pub enum ConsumerError {
         /// The consumer.
         consumer: String,
     },
+    /// Some handlers have a transaction, and others have none. Nothing was read.
+    #[error(
+        "start consumer {consumer:?}: it has handlers with and without a transaction. Hint: use a \
+         consumer for each kind, or call delivery.transaction(…) in handlers without one"
+    )]
+    MixedHandlers {
+        /// The consumer.
+        consumer: String,
+    },
     /// A number is out of its bounds. Nothing was read.
     #[error("start consumer {consumer:?}: {field} is {value}, it must be 1 to {limit}")]
     OutOfBounds {

@@ -11,7 +11,8 @@ use tokio_util::sync::CancellationToken;
 use crate::handler::{DeadRecord, Postponement};
 use crate::monitoring::unavailable::DEPENDENCY;
 use crate::reader::buffer::{BufferReceiver, Item};
-use crate::settings::DeadPolicy;
+use crate::settings::{DeadPolicy, UnknownTypePolicy};
+use crate::state::delays::unknown_type_wait;
 use crate::state::outages::{INBOX, Outages};
 use crate::state::{End, State};
 use crate::transaction::{Applied, Begun, Failed, RecordFailure};
@@ -104,9 +105,18 @@ impl<I: Inbox> Worker<I> {
         loop {
             attempts = attempts.saturating_add(1);
             let attempt = self.attempt(std::slice::from_ref(item), attempts, more);
-            let Err(failure) = attempt.await? else {
+            let Err(mut failure) = attempt.await? else {
                 return Ok(());
             };
+            let retries = self.state.settings.on_unknown_type == UnknownTypePolicy::Retry;
+            if failure.is_unknown_type && retries {
+                failure.permanent = false;
+                if let Some(wait) = unknown_type_wait(&item.record) {
+                    attempts -= 1;
+                    self.postpone(1, wait, failure.error).await?;
+                    continue;
+                }
+            }
             let since = Utc::now() - since.get_or_insert_with(Instant::now).elapsed();
             let delay = self.state.backoff(attempts, since);
             let Some(delay) = delay.filter(|_| !failure.permanent) else {
@@ -144,17 +154,23 @@ impl<I: Inbox> Worker<I> {
                 Err(Failed::Outage(error)) => self.outages.wait(INBOX, error).await?,
                 Err(Failed::Postponed(postponement, error, records)) => {
                     self.outages.end(INBOX);
-                    self.state.postponed(records, postponement, &error);
-                    match postponement {
-                        Postponement::Unavailable => self.outages.wait(DEPENDENCY, error).await?,
-                        Postponement::RetryAfter(delay) => {
-                            let _stalled = self.buffer.stall();
-                            self.outages.pause(delay).await?;
-                        }
-                    }
+                    self.postpone(records, postponement, error).await?;
                 }
             }
         }
+    }
+
+    async fn postpone(
+        &mut self,
+        records: usize,
+        postponement: Postponement,
+        error: String,
+    ) -> Result<(), End> {
+        let Some(delay) = self.state.postponed(records, postponement, &error).delay() else {
+            return self.outages.wait(DEPENDENCY, error).await;
+        };
+        let _stalled = self.buffer.stall();
+        self.outages.pause(delay).await
     }
 
     /// A record that will not be tried again: a dead letter, or the end.

@@ -13,6 +13,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use commitsend_lite::UnknownTypeError;
 pub(crate) use commitsend_lite::internal::Loan;
 pub use commitsend_lite::{HandlerError, HandlerTx};
 use outbox_core::{Class, Record};
@@ -45,6 +46,8 @@ pub struct DeadRecord {
 pub(crate) enum Postponement {
     Unavailable,
     RetryAfter(Duration),
+    /// A newer process may know its event type.
+    UnknownType(Duration),
 }
 
 impl Postponement {
@@ -56,7 +59,7 @@ impl Postponement {
     pub(crate) fn delay(self) -> Option<Duration> {
         match self {
             Self::Unavailable => None,
-            Self::RetryAfter(delay) => Some(delay),
+            Self::RetryAfter(delay) | Self::UnknownType(delay) => Some(delay),
         }
     }
 }
@@ -67,6 +70,24 @@ pub(crate) enum Handler<Tx> {
     Each(Each<Tx>),
     /// Called for each run of records.
     Batch(Batch<Tx>),
+}
+
+impl<Tx> Handler<Tx> {
+    pub(crate) fn is_batch(&self) -> bool {
+        matches!(self, Self::Batch(_))
+    }
+
+    /// Only a batch handler may get more than one record.
+    pub(crate) fn call(&self, mut records: Vec<Arc<Record>>, tx: HandlerTx<Tx>) -> Applying {
+        match self {
+            Self::Each(handler) => handler(records.swap_remove(0), tx),
+            Self::Batch(handler) => handler(records, tx),
+        }
+    }
+}
+
+pub(crate) fn is_unknown_type(error: &HandlerError) -> bool {
+    error.class() == Class::Permanent && error.get_ref().is::<UnknownTypeError>()
 }
 
 /// Runs a handler; a panic in it is a failed attempt, not the end of the worker.

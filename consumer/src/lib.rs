@@ -36,13 +36,13 @@
 //! | `contract` | The workers on PostgreSQL and MySQL, and the fetch from the queue in the database |
 //! | `fallback` | The workers on any other inbox, which retry in memory |
 //! | `maintenance` | Heartbeats, progress reports and pruning |
-//! | `state` | What all tasks share, and how they wait for the end of an outage |
+//! | `state` | What all tasks share: the pool, the calls of the schema, delays and outages |
 //! | `jobs`, `transaction` | The messages in memory with their scheduler, and the calls of handlers |
-//! | `reader` | Fetches from a broker, fills each worker's buffer, and commits offsets |
+//! | `reader` | Fetches from a broker, fills the buffers, and commits offsets |
 //! | `monitoring`, `metrics` | [`Health`], alerts and [metrics](mod@crate::metrics) |
 //! | `settings`, `request`, `identity` | The defaults, [`Replies`] and [`record_id`] |
 //! | `handler`, `backoff`, `testing` | A handler's types, pauses, and [in-memory ports](testing) |
-//! | `partitioner`, `limits`, `error` | The worker of each key, constants and errors |
+//! | `partitioner`, `limits`, `error` | The buffer of each key, constants and errors |
 
 pub mod limits;
 pub mod metrics;
@@ -69,11 +69,11 @@ mod transaction;
 #[path = "../tests/unit/mod.rs"]
 mod tests;
 
-pub use commitsend_lite::Handlers;
+pub use commitsend_lite::{Delivery, Handlers, UnknownTypeError, WithoutTransaction};
 pub use consumer::Consumer;
 pub use error::ConsumerError;
 pub use handler::{DeadRecord, HandlerError, HandlerTx};
 pub use identity::record_id;
 pub use monitoring::health::{Health, HealthState};
 pub use request::{CORRELATION_ID, REPLY_TO, Replies, Waiting, reply};
-pub use settings::DeadPolicy;
+pub use settings::{DeadPolicy, UnknownTypePolicy};

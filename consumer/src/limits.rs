@@ -8,6 +8,15 @@ pub const WORKERS: usize = 4;
 /// The maximum number of workers. Each has a buffer of up to [`QUEUE_BYTES_MAX`].
 pub const WORKERS_MAX: usize = 256;
 
+/// The same for handlers without a transaction. Each fetch names the lanes of all that run.
+pub(crate) const WORKERS_WITHOUT_TRANSACTION_MAX: usize = 4_096;
+
+/// The most buffers whose records any worker can take.
+pub(crate) const SHARED_BUFFERS_MAX: usize = 16;
+
+/// The longest backoff or delay. A longer one is probably a timestamp, and could overflow.
+pub(crate) const DELAY_MAX: Duration = Duration::from_secs(365 * 86_400);
+
 /// The default for the most records in one transaction. A larger batch saves commits, and costs
 /// more work done twice when one of its records fails.
 pub const BATCH_RECORDS: usize = 256;
@@ -65,6 +74,9 @@ pub const OUTAGE_PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// How long a graceful stop waits for transactions in flight; then they are rolled back.
 pub const STOP_WORKERS_MAX: Duration = Duration::from_secs(6);
+
+/// How long it then takes to end their sessions, while the last offsets are committed.
+pub(crate) const STOP_ABANDON_MAX: Duration = Duration::from_secs(2);
 
 /// How long a graceful stop may take to commit the last offsets.
 pub const STOP_COMMIT_MAX: Duration = Duration::from_secs(2);

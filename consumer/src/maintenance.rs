@@ -10,15 +10,16 @@ use std::time::Duration;
 
 use outbox_core::{ConsumerReport, Inbox, InboxHeartbeat};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
+use crate::backoff::outage_pause;
 use crate::limits;
 use crate::reader::status::ReaderStatus;
 use crate::settings::DeadPolicy;
 use crate::state::outages::{INBOX, Outages};
 use crate::state::{End, State};
-use crate::transaction::{describe, with_timeout};
+use crate::transaction::describe;
 
 /// Users filter log output by this name, so it does not follow the module's path.
 const LOGGER: &str = "outbox_consumer::reporter";
@@ -86,7 +87,9 @@ impl<I: Inbox> Maintenance<I> {
         let silence_max = state.settings.report_interval.mul_f32(1.5);
         loop {
             let _ = timeout(silence_max, statuses.changed()).await;
-            let status = *statuses.borrow_and_update();
+            let mut status = *statuses.borrow_and_update();
+            let oldest = state.process.scheduler.waits_since();
+            status.waits_since = status.waits_since.into_iter().chain(oldest).min();
             let finished = state.finished.load(Ordering::Relaxed);
             let is_idle = !status.is_busy && state.process.scheduler.is_empty();
             let has_progressed = finished > self.rates.finished || is_idle;
@@ -145,7 +148,7 @@ async fn heartbeat<I: Inbox>(
         lost,
         report,
     };
-    let has_crashed = with_timeout("heartbeat", state.contract().heartbeat(heartbeat)).await?;
+    let has_crashed = state.heartbeat(heartbeat).await?;
     // The search for a message that kills the process ends with a dead letter.
     let careful = has_crashed && state.settings.on_dead != DeadPolicy::Stop;
     state.process.careful.store(careful, Ordering::Relaxed);
@@ -167,10 +170,18 @@ pub(crate) async fn report_without_broker<I: Inbox>(
     }
 }
 
+/// Records that a shutdown has begun, so that a kill during it counts against no message.
+pub(crate) async fn stopping<I: Inbox>(state: Arc<State<I>>) {
+    let mut failures = 0;
+    while state.process.has_runs() && heartbeat(&state, "stopping", 0, None).await.is_err() {
+        failures += 1;
+        sleep(outage_pause(failures)).await;
+    }
+}
+
 /// Records a graceful shutdown. Without it, the next start counts as one after a crash.
-pub(crate) async fn stop<I: Inbox>(state: &State<I>, lost: u64) {
-    let limit = limits::STOP_COMMIT_MAX + limits::STOP_CLOSE_MAX;
-    let sent = timeout(limit, heartbeat(state, "stop", lost, None)).await;
+pub(crate) async fn stop<I: Inbox>(state: &State<I>, lost: u64, deadline: Instant) {
+    let sent = timeout_at(deadline, heartbeat(state, "stop", lost, None)).await;
     if let Err(error) = sent.unwrap_or_else(|elapsed| Err(elapsed.to_string())) {
         let consumer = state.consumer();
         tracing::warn!(target: LOGGER, consumer, error, "failed to record the shutdown");

@@ -29,7 +29,7 @@ pub const LAG_SECONDS: &str = "outbox_consumer_lag_seconds";
 /// Records in each committed transaction, duplicates included.
 pub const BATCH_RECORDS: &str = "outbox_consumer_batch_records";
 
-/// Every metric with its kind and its meaning: the table of `docs/guides/consumer.md`.
+/// Every metric with its kind and its meaning: the table of `docs/clients/rust.md`.
 pub const TABLE: &[(&str, &str, &str)] = &[
     (
         APPLIED,

@@ -1,4 +1,4 @@
-//! Assigns records to workers by key.
+//! Assigns records to buffers by key. In `fallback`, each worker has one.
 
 use std::collections::hash_map::DefaultHasher;
 use std::hash::{Hash, Hasher};

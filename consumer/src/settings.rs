@@ -26,7 +26,23 @@ pub enum DeadPolicy {
     Stop,
 }
 
+/// What happens to a record whose event type has no handler.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum UnknownTypePolicy {
+    /// Its key waits, because a newer process may know the type. The record uses attempts only
+    /// once it is 15 minutes old.
+    #[default]
+    Retry,
+    /// It fails permanently at once.
+    DeadLetter,
+}
+
 pub(crate) struct Settings {
+    /// Its handlers run in a transaction.
+    pub(crate) transactional: bool,
+    pub(crate) connections: Option<usize>,
+    pub(crate) on_unknown_type: UnknownTypePolicy,
     pub(crate) workers: usize,
     pub(crate) batch: usize,
     pub(crate) retry: RetryPolicy,
@@ -46,6 +62,9 @@ impl Settings {
         let mut instance = whoami::hostname().unwrap_or_else(|_| Uuid::now_v7().to_string());
         instance.truncate(instance.floor_char_boundary(NAME_BYTES_MAX));
         Self {
+            transactional: true,
+            connections: None,
+            on_unknown_type: UnknownTypePolicy::default(),
             workers: limits::WORKERS,
             batch,
             retry: RetryPolicy::default(),
@@ -64,8 +83,13 @@ impl Settings {
     /// `has_contract` is whether the inbox has the contract's functions.
     pub(crate) fn check(&self, consumer: &str, has_contract: bool) -> Result<(), ConsumerError> {
         let millis = |time: Duration| usize::try_from(time.as_millis()).unwrap_or(usize::MAX);
+        let workers_max = match self.transactional {
+            true => limits::WORKERS_MAX,
+            false => limits::WORKERS_WITHOUT_TRANSACTION_MAX,
+        };
         let bounds = [
-            ("workers", self.workers, limits::WORKERS_MAX),
+            ("workers", self.workers, workers_max),
+            ("connections", self.connections.unwrap_or(1), workers_max),
             ("batch", self.batch, limits::BATCH_RECORDS_MAX),
             ("max_pending", self.max_pending, i32::MAX as usize),
             ("instance in bytes", self.instance.len(), NAME_BYTES_MAX),
@@ -91,6 +115,7 @@ impl Settings {
             }
         }
         let needs_contract = [
+            ("handlers without a transaction", !self.transactional),
             ("block_key", self.block_key),
             ("inbox_retention", self.inbox_retention.is_some()),
         ];

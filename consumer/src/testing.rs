@@ -33,7 +33,7 @@ pub fn record(topic: &str, key: &str, payload: impl Into<Bytes>) -> Record {
 }
 
 /// Returns the worker, counted from 0, that applies `record`. It helps to test handlers that wait
-/// for each other.
+/// for each other. With an inbox on PostgreSQL or MySQL, any free worker takes a record instead.
 pub fn worker_of(record: &Record, workers: usize) -> usize {
     crate::partitioner::worker_of(record, workers)
 }

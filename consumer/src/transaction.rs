@@ -1,13 +1,17 @@
 //! Runs handlers in a transaction, and is that transaction for an inbox without the contract.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use commitsend_lite::WithoutTransaction;
 use outbox_core::{Class, Inbox, InboxError, Record};
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
-use crate::handler::{Handler, HandlerError, HandlerTx, Loan, Postponement, guarded};
+use crate::handler::{
+    Handler, HandlerError, HandlerTx, Loan, Postponement, guarded, is_unknown_type,
+};
 use crate::limits;
 use crate::reader::buffer::Item;
 
@@ -16,6 +20,8 @@ pub(crate) struct Applier<I: Inbox> {
     pub(crate) consumer: String,
     pub(crate) inbox: I,
     pub(crate) handlers: Vec<Handler<I::Tx>>,
+    /// A consumer has either these or `handlers`.
+    pub(crate) without_transaction: Vec<Handler<WithoutTransaction<I::Tx>>>,
     pub(crate) attempt_timeout: Duration,
     /// The user lets calls of handlers share a transaction.
     pub(crate) shares: bool,
@@ -52,6 +58,7 @@ pub(crate) struct RecordFailure {
     /// How many records precede it, where that is known.
     pub(crate) after: Option<usize>,
     pub(crate) permanent: bool,
+    pub(crate) is_unknown_type: bool,
     pub(crate) error: String,
 }
 
@@ -70,30 +77,33 @@ pub(crate) struct HandlerFailed<Tx> {
     /// `None` if the handler has kept it.
     pub(crate) tx: Option<Tx>,
     pub(crate) timed_out: bool,
-    /// How many records of the batch precede the failing one, where that is known.
-    pub(crate) after: Option<usize>,
-    /// The records of the call.
-    pub(crate) records: usize,
-    /// No call preceded it in the transaction.
-    pub(crate) is_first: bool,
+    /// The records of the call, among all [`Call`]s of the transaction.
+    pub(crate) call: Range<usize>,
 }
 
 impl<I: Inbox> Applier<I> {
     /// Returns whether every handler is a batch handler.
     pub(crate) fn takes_batches(&self) -> bool {
-        let is_batch = |handler| matches!(handler, &Handler::Batch(_));
-        self.handlers.iter().all(is_batch)
+        self.handlers.iter().all(Handler::is_batch)
     }
 
     /// Returns whether records of these handlers may be in one transaction. By default that holds
     /// only for one call, so that no handler runs again because another has failed.
     pub(crate) fn may_share(&self, a: usize, b: usize) -> bool {
-        self.shares || a == b && matches!(self.handlers[a], Handler::Batch(_))
+        match self.without_transaction.get(a) {
+            Some(handler) => a == b && handler.is_batch(),
+            None => self.shares || a == b && self.handlers[a].is_batch(),
+        }
     }
 
     /// Returns whether any transaction may have several records.
     pub(crate) fn forms_batches(&self) -> bool {
-        (0..self.handlers.len()).any(|handler| self.may_share(handler, handler))
+        let count = self.handlers.len() + self.without_transaction.len();
+        (0..count).any(|handler| self.may_share(handler, handler))
+    }
+
+    pub(crate) fn timed_out(&self) -> HandlerError {
+        format!("the handler timed out after {:?}", self.attempt_timeout).into()
     }
 
     /// Runs the handlers in order, until one fails.
@@ -102,39 +112,31 @@ impl<I: Inbox> Applier<I> {
         mut tx: I::Tx,
         calls: &[Call],
     ) -> Result<I::Tx, HandlerFailed<I::Tx>> {
-        let share_a_call = |a: &Call, b: &Call| {
-            a.handler == b.handler && matches!(self.handlers[a.handler], Handler::Batch(_))
-        };
+        let share_a_call =
+            |a: &Call, b: &Call| a.handler == b.handler && self.handlers[a.handler].is_batch();
+        let mut done = 0;
         for run in calls.chunk_by(share_a_call) {
             let (first, limit) = (&run[0], self.attempt_timeout);
             let (loan, lent) = Loan::new(tx, first.attempt);
-            let start = || match &self.handlers[first.handler] {
-                Handler::Each(handler) => handler(first.record.clone(), lent),
-                Handler::Batch(handler) => {
-                    handler(run.iter().map(|call| call.record.clone()).collect(), lent)
-                }
-            };
+            let records = run.iter().map(|call| call.record.clone()).collect();
+            let start = || self.handlers[first.handler].call(records, lent);
             let result = timeout(limit, guarded(start)).await;
             let timed_out = result.is_err();
             let (error, back) = match (result, loan.back()) {
                 (Ok(Ok(())), Some(back)) => {
                     tx = back;
+                    done += run.len();
                     continue;
                 }
                 (Ok(Ok(())), None) => (HandlerError::permanent(KEPT), None),
                 (Ok(Err(error)), back) => (error, back),
-                (Err(_), back) => (
-                    format!("the handler timed out after {limit:?}").into(),
-                    back,
-                ),
+                (Err(_), back) => (self.timed_out(), back),
             };
             return Err(HandlerFailed {
                 error,
                 tx: back,
                 timed_out,
-                after: (run.len() == 1 || first.at > calls[0].at).then_some(first.at),
-                records: run.len(),
-                is_first: first.at == calls[0].at,
+                call: done..done + run.len(),
             });
         }
         Ok(tx)
@@ -163,7 +165,7 @@ impl<I: Inbox> Applier<I> {
             .collect();
         let tx = match self.handle(tx, &calls).await {
             Ok(tx) => tx,
-            Err(failed) => return Err(self.handler_failed(failed, &ids).await),
+            Err(failed) => return Err(self.handler_failed(failed, &calls, &ids).await),
         };
         let commit = async {
             match more && since.elapsed() < limits::CONNECTION_KEPT_MAX {
@@ -190,6 +192,7 @@ impl<I: Inbox> Applier<I> {
             false => Failed::Record(RecordFailure {
                 after: None,
                 permanent: false,
+                is_unknown_type: false,
                 error: describe(error),
             }),
         })
@@ -225,16 +228,18 @@ impl<I: Inbox> Applier<I> {
         matches!(probed, Ok(Ok((_, accepted))) if accepted.contains(&true))
     }
 
-    async fn handler_failed(&self, failed: HandlerFailed<I::Tx>, ids: &[Uuid]) -> Failed {
+    async fn handler_failed(
+        &self,
+        failed: HandlerFailed<I::Tx>,
+        calls: &[Call],
+        ids: &[Uuid],
+    ) -> Failed {
         let HandlerFailed {
-            error,
-            tx,
-            after,
-            records,
-            is_first,
-            ..
+            error, tx, call, ..
         } = failed;
         drop(tx);
+        let (records, is_first) = (call.len(), call.start == 0);
+        let after = (records == 1 || !is_first).then_some(calls[call.start].at);
         let (class, text) = (error.class(), error.to_string());
         let names_inbox = self.inbox.is_outage(error.get_ref());
         match (class, Postponement::of(&error)) {
@@ -247,6 +252,7 @@ impl<I: Inbox> Applier<I> {
             (class, _) => Failed::Record(RecordFailure {
                 after,
                 permanent: class == Class::Permanent,
+                is_unknown_type: is_unknown_type(&error),
                 error: text,
             }),
         }
@@ -267,8 +273,8 @@ impl<I: Inbox> Applier<I> {
     }
 }
 
-const KEPT: &str = "the handler returned without releasing the transaction. Hint: await the tasks \
-    that it spawns, and let the HandlerTx go out of scope";
+pub(crate) const KEPT: &str = "the handler returned without releasing the transaction. Hint: \
+    await the tasks that it spawns, and let the HandlerTx go out of scope";
 
 /// Awaits a call of the inbox, for a limited time.
 pub(crate) async fn with_timeout<T>(

@@ -163,9 +163,11 @@ async fn postponed_keys_wait_and_use_no_attempt<I: Inbox + Clone>(inbox: &I) {
     assert_eq!(alerts.all(), [AlertState::Firing, AlertState::Resolved]);
 }
 
-async fn topic_without_a_handler_is_dead_lettered<I: Inbox + Clone>(inbox: &I) {
+async fn old_message_of_a_topic_without_a_handler_is_dead_lettered<I: Inbox + Clone>(inbox: &I) {
     for topic in ["payments", "orders"] {
-        append(inbox, "topics", record(topic, "k", "0")).await;
+        let mut old = record(topic, "k", "0");
+        old.timestamp -= chrono::TimeDelta::hours(1);
+        append(inbox, "topics", old).await;
     }
     let (letters, dead) = Seen::new();
     let consumer = Consumer::without_broker(inbox.clone()).name("topics");
@@ -204,12 +206,39 @@ async fn queue_of_another_consumer_is_rejected<I: Inbox + Clone>(inbox: &I) {
     );
 }
 
+/// Each handler returns the opposite of its closing transaction's result.
+async fn closing_transaction_decides_the_outcome<I: Inbox + Clone>(inbox: &I) {
+    for payload in ["commits", "fails", "follows a blocked key"] {
+        append(inbox, "closing", record("orders", "k", payload)).await;
+    }
+    let ((calls, called), (letters, dead)) = (Seen::new(), Seen::new());
+    let consumer = Consumer::without_broker(inbox.clone())
+        .name("closing")
+        .on_dead_block_key()
+        .on_dead_letter(move |letter| {
+            letters.push(letter.error);
+            async { Ok(()) }
+        })
+        .on_without_transaction("orders", move |record, delivery| {
+            let result = match calls.push(text(&record.payload)).len() {
+                1 => Ok(()),
+                _ => Err(HandlerError::permanent("declined")),
+            };
+            let closing = delivery.transaction(|_| async { result });
+            async { closing.await.map_or(Ok(()), |()| Err("too late".into())) }
+        });
+    run_until(consumer, || !dead.all().is_empty()).await;
+    assert_eq!(called.all(), ["commits", "fails"]);
+    assert_eq!(dead.all(), ["declined"]);
+}
+
 async fn with_the_queue<I: Inbox + Clone>(inbox: &I) {
     batches_keep_each_key_in_order_around_failures(inbox).await;
     postponed_keys_wait_and_use_no_attempt(inbox).await;
-    topic_without_a_handler_is_dead_lettered(inbox).await;
+    old_message_of_a_topic_without_a_handler_is_dead_lettered(inbox).await;
     stop_policy_leaves_the_message_in_the_queue(inbox).await;
     queue_of_another_consumer_is_rejected(inbox).await;
+    closing_transaction_decides_the_outcome(inbox).await;
     append(inbox, "older", record("orders", "down", "0")).await;
 }
 

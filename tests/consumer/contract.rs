@@ -68,6 +68,36 @@ async fn pool_of_one_connection_serves_all_workers_and_retries() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn heartbeats_continue_while_handlers_without_a_transaction_exhaust_the_pool() {
+    let (db, source) = (fresh().await, source_of(&["0"]));
+    let pool = PgPoolOptions::new().max_connections(2);
+    let pool = pool.connect(db.url()).await.expect("connected");
+    let (taken, mut connections) = tokio::sync::mpsc::channel(2);
+    let consumer = Consumer::new(Arc::new(source), PostgresInbox::new(pool.clone()))
+        .name("billing")
+        .report_interval(Duration::from_millis(50))
+        .shutdown_timeout(Duration::ZERO)
+        .on_without_transaction("orders", move |_, _| {
+            let (pool, taken) = (pool.clone(), taken.clone());
+            async move {
+                loop {
+                    taken.send(pool.acquire().await?).await.ok();
+                }
+            }
+        });
+    let stop = CancellationToken::new();
+    let running = tokio::spawn(consumer.run(stop.clone()));
+    let _connection = connections.recv().await;
+    for _ in 0..2 {
+        run(&db, "delete from outbox.inbox_consumer".to_owned()).await;
+        let reported = async || Ok(count(&db, "outbox.inbox_consumer").await == 1);
+        until("it reports", TIMEOUT, reported).await.expect("sent");
+    }
+    stop.cancel();
+    running.await.expect("no panic").expect("clean");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn login_with_only_table_privileges_retries_in_memory() {
     let (db, source) = (fresh().await, source_of(&["bad", "drop", "0"]));
     let role = format!("billing_{}", Uuid::now_v7().simple());

@@ -95,8 +95,9 @@ mod statements;
 mod trace;
 
 pub use commitsend_lite::{
-    Class, Connections, Database, Dialect, Driver, DriverError, HandlerError, HandlerTx, Handlers,
-    Outbox, OutboxError, Reply, Row, TopicPartition, Transactional, blocking, migrate,
+    Class, Connections, Database, Delivery, Dialect, Driver, DriverError, HandlerError, HandlerTx,
+    Handlers, Outbox, OutboxError, PoolUsage, Reply, Row, TopicPartition, Transactional,
+    UnknownTypeError, WithoutTransaction, blocking, migrate,
 };
 pub use identity::message_id;
 pub use outbox_core::{
@@ -118,7 +119,7 @@ pub use outbox_broker_adapters::{ConnectError, connect, source};
 #[cfg(feature = "consumer")]
 pub use outbox_consumer::{
     CORRELATION_ID, Consumer, ConsumerError, DeadPolicy, DeadRecord, Health, HealthState, REPLY_TO,
-    Replies, Waiting, record_id, reply,
+    Replies, UnknownTypePolicy, Waiting, record_id, reply,
 };
 #[cfg(feature = "consumer")]
 pub use outbox_core::{Alert, AlertSink, Rate};

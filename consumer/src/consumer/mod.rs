@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use commitsend_lite::Handlers;
+use commitsend_lite::{Delivery, Handlers, WithoutTransaction};
 use outbox_core::limits::NAME_BYTES_MAX;
 use outbox_core::{
     AlertSink, Inbox, InboxSource, InvalidPattern, Rate, Record, RetryPolicy, Source, TopicPattern,
@@ -22,8 +22,10 @@ use crate::limits;
 use crate::metrics::Metrics;
 use crate::monitoring::health::{Health, StopOnDrop};
 use crate::monitoring::notices::Notices;
-use crate::settings::{DeadPolicy, Settings};
-use crate::state::{SharedPacer, State};
+use crate::settings::{DeadPolicy, Settings, UnknownTypePolicy};
+use crate::state::delays::DelayWarnings;
+use crate::state::pool::Pool;
+use crate::state::{SharedPacer, State, one_line};
 use crate::transaction::{self, Applier};
 
 /// Reads records and applies each exactly once. See the crate's documentation for an example.
@@ -35,7 +37,10 @@ pub struct Consumer<I: Inbox> {
     source: Arc<dyn Source>,
     inbox: I,
     name: String,
-    handlers: Vec<(String, Handler<I::Tx>)>,
+    /// One for each handler.
+    patterns: Vec<String>,
+    handlers: Vec<Handler<I::Tx>>,
+    without_transaction: Vec<Handler<WithoutTransaction<I::Tx>>>,
     settings: Settings,
     /// The capacity of each worker's buffer, in records. Only tests lower it.
     buffer: usize,
@@ -58,7 +63,9 @@ impl<I: Inbox> Consumer<I> {
             source,
             inbox,
             name: String::new(),
+            patterns: Vec::new(),
             handlers: Vec::new(),
+            without_transaction: Vec::new(),
             settings: Settings::new(batch),
             buffer: limits::QUEUE_RECORDS_MAX,
             health: Health::default(),
@@ -71,7 +78,7 @@ impl<I: Inbox> Consumer<I> {
 
     /// A consumer that needs only its database. It reads the queue that the destination
     /// `inbox:NAME` fills, which needs an inbox on PostgreSQL or MySQL. A message whose topic has no
-    /// handler is dead-lettered.
+    /// handler is treated like one of an [unknown type](Consumer::on_unknown_type).
     pub fn without_broker(inbox: I) -> Self {
         Self::new(Arc::new(InboxSource::default()), inbox)
     }
@@ -94,8 +101,8 @@ impl<I: Inbox> Consumer<I> {
         F: Fn(Arc<Record>, HandlerTx<I::Tx>) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<(), HandlerError>> + Send + 'static,
     {
-        let handler = transaction::each(handler);
-        self.handlers.push((pattern.to_owned(), handler));
+        self.patterns.push(pattern.to_owned());
+        self.handlers.push(transaction::each(handler));
         self
     }
 
@@ -113,13 +120,63 @@ impl<I: Inbox> Consumer<I> {
         F: Fn(Vec<Arc<Record>>, HandlerTx<I::Tx>) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result<(), HandlerError>> + Send + 'static,
     {
-        let handler = transaction::batch(handler);
-        self.handlers.push((pattern.to_owned(), handler));
+        self.patterns.push(pattern.to_owned());
+        self.handlers.push(transaction::batch(handler));
         self
     }
 
-    /// How many records of different keys are applied at a time. Default 4, at most 256. Each
-    /// worker uses one connection of the inbox's pool.
+    /// As [`Consumer::on`], for a handler that holds no connection while it waits for an API. It
+    /// is called at least once, so pass [`record_id`](crate::record_id) as the idempotency key. It
+    /// may end with one `delivery.transaction(…)`, whose writes happen exactly once.
+    ///
+    /// All handlers of the consumer must be of this kind. It needs an inbox on PostgreSQL or MySQL.
+    pub fn on_without_transaction<F, Fut>(mut self, pattern: &str, handler: F) -> Self
+    where
+        F: Fn(Arc<Record>, Delivery<I::Tx>) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Result<(), HandlerError>> + Send + 'static,
+    {
+        self.patterns.push(pattern.to_owned());
+        self.without_transaction.push(transaction::each(handler));
+        self
+    }
+
+    /// As [`Consumer::on_without_transaction`], with a handler for each event type.
+    pub fn handlers_without_transaction(
+        self,
+        pattern: &str,
+        handlers: Handlers<WithoutTransaction<I::Tx>>,
+    ) -> Self {
+        self.on_without_transaction(pattern, move |record, delivery| {
+            handlers.call(record, delivery)
+        })
+    }
+
+    /// As [`Consumer::on_without_transaction`], for batches as in [`Consumer::on_batch`].
+    pub fn on_batch_without_transaction<F, Fut>(mut self, pattern: &str, handler: F) -> Self
+    where
+        F: Fn(Vec<Arc<Record>>, Delivery<I::Tx>) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Result<(), HandlerError>> + Send + 'static,
+    {
+        self.patterns.push(pattern.to_owned());
+        self.without_transaction.push(transaction::batch(handler));
+        self
+    }
+
+    /// The most connections that handlers without a transaction share. The consumer uses one more.
+    /// Default 8, or fewer in a small pool. Other handlers have one each, and ignore this.
+    pub fn connections(mut self, connections: usize) -> Self {
+        self.settings.connections = Some(connections);
+        self
+    }
+
+    /// What happens to a record whose event type has no handler. Default: it is retried.
+    pub fn on_unknown_type(mut self, policy: UnknownTypePolicy) -> Self {
+        self.settings.on_unknown_type = policy;
+        self
+    }
+
+    /// How many handlers run at a time, for different keys. Default 4. With a transaction, each
+    /// uses a connection of the inbox's pool, and the limit is 256. Without one it is 4,096.
     pub fn workers(mut self, workers: usize) -> Self {
         self.settings.workers = workers;
         self
@@ -230,8 +287,8 @@ impl<I: Inbox> Consumer<I> {
         self
     }
 
-    /// How long a shutdown waits for running handlers. Default 6 s. Committing offsets and leaving
-    /// the group take up to 4 s more.
+    /// How long a shutdown waits for running handlers. Default 6 s. It then drops them, and ends
+    /// their statements. That, committing offsets and leaving the group take up to 4 s more.
     pub fn shutdown_timeout(mut self, limit: Duration) -> Self {
         self.settings.shutdown_timeout = limit;
         self
@@ -283,19 +340,42 @@ impl<I: Inbox> Consumer<I> {
     /// applied since the last commit of offsets is read again and skipped.
     pub async fn run(self, shutdown: CancellationToken) -> Result<(), ConsumerError> {
         let _stopped = StopOnDrop(self.health.clone());
+        let mut end = LogEnd {
+            consumer: self.name.clone(),
+            error: Some("its future was dropped. Hint: cancel its token, and await it".to_owned()),
+        };
+        let result = self.start(shutdown).await;
+        end.error = result
+            .as_ref()
+            .err()
+            .map(|error| format!("failed to {error}"));
+        result
+    }
+
+    async fn start(mut self, shutdown: CancellationToken) -> Result<(), ConsumerError> {
+        self.settings.transactional = self.without_transaction.is_empty();
+        self.settings.retry.max = self.settings.retry.max.min(limits::DELAY_MAX);
         let patterns = self.check()?;
         let (notices, notifying) = Notices::new(&self.name, self.alerts);
-        let handlers = self.handlers.into_iter().map(|(_, handler)| handler);
+        let applier = Applier {
+            consumer: self.name,
+            inbox: self.inbox,
+            handlers: self.handlers,
+            without_transaction: self.without_transaction,
+            attempt_timeout: self.attempt_timeout,
+            shares: self.shares,
+        };
+        let batch = if applier.forms_batches() {
+            self.settings.batch
+        } else {
+            1
+        };
         let state = Arc::new(State {
-            metrics: Arc::new(Metrics::new(&self.name)),
-            process: Process::new(&self.name, self.settings.workers),
-            applier: Applier {
-                consumer: self.name,
-                inbox: self.inbox,
-                handlers: handlers.collect(),
-                attempt_timeout: self.attempt_timeout,
-                shares: self.shares,
-            },
+            metrics: Arc::new(Metrics::new(&applier.consumer)),
+            process: Process::new(&applier.consumer, self.settings.workers, batch),
+            pool: Pool::new(&applier.inbox, &self.settings),
+            delay_warnings: DelayWarnings::default(),
+            applier,
             patterns,
             has_broker: self.source.inbox_name().is_none(),
             acks: Arc::default(),
@@ -321,7 +401,12 @@ impl<I: Inbox> Consumer<I> {
             return Err(ConsumerError::Name { name, len, limit });
         }
         let consumer = || self.name.clone();
-        if self.handlers.is_empty() {
+        if !self.settings.transactional && !self.handlers.is_empty() {
+            return Err(ConsumerError::MixedHandlers {
+                consumer: consumer(),
+            });
+        }
+        if self.patterns.is_empty() {
             return Err(ConsumerError::NoHandler {
                 consumer: consumer(),
             });
@@ -348,9 +433,22 @@ impl<I: Inbox> Consumer<I> {
                     source,
                 })
         };
-        self.handlers
-            .iter()
-            .map(|(pattern, _)| parse(pattern))
-            .collect()
+        self.patterns.iter().map(parse).collect()
+    }
+}
+
+/// Logs the end of a run when it is dropped, because the task's result is often ignored.
+struct LogEnd {
+    consumer: String,
+    error: Option<String>,
+}
+
+impl Drop for LogEnd {
+    fn drop(&mut self) {
+        let consumer = &self.consumer;
+        match &self.error {
+            None => tracing::info!("consumer {consumer:?} stopped: a shutdown was requested"),
+            Some(error) => tracing::error!("consumer {consumer:?} stopped: {}", one_line(error)),
+        }
     }
 }

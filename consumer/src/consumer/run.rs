@@ -5,16 +5,18 @@ use std::sync::Arc;
 use outbox_core::{Inbox, Source, SubscriptionTerms};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::{JoinError, JoinSet};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::contract::access::{self, Recheck};
+use crate::contract::completer::Completer;
 use crate::contract::{queue, worker};
 use crate::error::ConsumerError;
 use crate::maintenance::{self, Maintenance};
 use crate::reader::buffer::{BufferReceiver, buffer};
 use crate::reader::status::ReaderStatus;
 use crate::reader::{Fetcher, Reader};
+use crate::settings::Settings;
 use crate::state::{End, State};
 use crate::{fallback, limits};
 
@@ -28,13 +30,16 @@ pub(crate) async fn run<I: Inbox>(
     buffer_records: usize,
     stop: CancellationToken,
 ) -> Result<(), ConsumerError> {
+    let (mut tasks, watched) = (Tasks::default(), state.clone());
+    tasks
+        .background
+        .spawn(async move { watched.watch_pool().await });
     let has_contract = match access::check(&state, &stop).await {
         Ok(has_contract) => has_contract,
         Err(end) => return end.into_result(),
     };
     let status = watch::Sender::new(ReaderStatus::default());
     let maintenance = Maintenance::new(state.clone(), status.clone());
-    let (mut workers, mut background) = (JoinSet::new(), JoinSet::new());
     let (failed, mut failures) = mpsc::channel(1);
     if has_contract {
         let started = async {
@@ -44,16 +49,15 @@ pub(crate) async fn run<I: Inbox>(
         if let Err(end) = started.await {
             return end.into_result();
         }
-        background.spawn(maintenance.send_heartbeats());
-        workers.spawn(queue::run(state.clone(), stop.clone()));
-        for _ in 0..state.settings.workers {
-            workers.spawn(worker::work_on_lanes(state.clone(), stop.clone()));
-        }
+        tasks.background.spawn(maintenance.send_heartbeats());
+        tasks.start_workers(&state, &stop);
     } else {
-        background.spawn(maintenance.send_reports());
+        tasks.background.spawn(maintenance.send_reports());
     }
     if let Some(age) = state.settings.inbox_retention {
-        background.spawn(maintenance::prune(state.clone(), age));
+        tasks
+            .background
+            .spawn(maintenance::prune(state.clone(), age));
     }
     if has_contract && state.has_broker {
         source.set_terms(SubscriptionTerms {
@@ -67,10 +71,21 @@ pub(crate) async fn run<I: Inbox>(
     }
     let mut reader = state.has_broker.then(|| {
         let work = |buffer| match has_contract {
-            true => drop(workers.spawn(worker::work(state.clone(), buffer, stop.clone()))),
-            false => drop(workers.spawn(fallback::work(state.clone(), buffer, stop.clone()))),
+            true => drop(tasks.background.spawn(worker::feed(state.clone(), buffer))),
+            false => drop(
+                tasks
+                    .workers
+                    .spawn(fallback::work(state.clone(), buffer, stop.clone())),
+            ),
         };
-        new_reader(&state, source, buffer_records, status.clone(), work)
+        new_reader(
+            &state,
+            source,
+            has_contract,
+            buffer_records,
+            status.clone(),
+            work,
+        )
     });
     let reading = async {
         match &mut reader {
@@ -85,16 +100,22 @@ pub(crate) async fn run<I: Inbox>(
         biased;
         // The reader can be dropped anywhere.
         () = reading => Ok(()),
-        Some(ended) = workers.join_next() => result_of(&state, ended),
+        Some(ended) = tasks.workers.join_next() => result_of(&state, ended),
+        Some(ended) = tasks.queue.join_next() => result_of(&state, ended),
         Some(error) = failures.recv() => Err(error),
     };
     stop.cancel();
-    let result = first.and(stop_workers(&state, workers).await);
+    tasks.background.spawn(maintenance::stopping(state.clone()));
+    let result = first.and(stop_workers(&state, &mut tasks.workers).await);
     let sign_off = async {
-        background.shutdown().await;
+        let deadline = Instant::now() + limits::STOP_COMMIT_MAX + limits::STOP_CLOSE_MAX;
+        tasks.end(&state, has_contract).await;
         if has_contract {
             let lost = status.borrow().lost;
-            tokio::join!(queue::release(&state), maintenance::stop(&state, lost));
+            tokio::join!(
+                maintenance::stop(&state, lost, deadline),
+                queue::release(&state, deadline)
+            );
         }
     };
     match &mut reader {
@@ -104,10 +125,52 @@ pub(crate) async fn run<I: Inbox>(
     result
 }
 
-/// Returns the reader of `source`, and passes each worker's queue to `work`.
+#[derive(Default)]
+struct Tasks {
+    workers: JoinSet<End>,
+    /// It renews the leases until `workers_ended`.
+    queue: JoinSet<End>,
+    workers_ended: CancellationToken,
+    /// These can be aborted anywhere.
+    background: JoinSet<()>,
+}
+
+impl Tasks {
+    fn start_workers<I: Inbox>(&mut self, state: &Arc<State<I>>, stop: &CancellationToken) {
+        let ended = self.workers_ended.clone();
+        self.queue
+            .spawn(queue::run(state.clone(), stop.clone(), ended));
+        let completer = (!state.settings.transactional).then(|| {
+            let watched = state.clone();
+            self.background
+                .spawn(async move { watched.process.lease.watch().await });
+            Completer::start(state, &mut self.background)
+        });
+        for _ in 0..state.settings.workers {
+            self.workers
+                .spawn(worker::work(state.clone(), completer.clone(), stop.clone()));
+        }
+    }
+
+    /// Ends the handlers that are still running, with their sessions, and then all other tasks.
+    async fn end<I: Inbox>(&mut self, state: &State<I>, has_contract: bool) {
+        self.workers_ended.cancel();
+        if has_contract {
+            state.process.abandon.cancel();
+            let all = async { while self.workers.join_next().await.is_some() {} };
+            let _ = timeout(limits::STOP_ABANDON_MAX, all).await;
+        }
+        self.workers.shutdown().await;
+        self.queue.join_next().await;
+        self.background.shutdown().await;
+    }
+}
+
+/// Returns the reader of `source`, and passes each of its buffers to `work`.
 fn new_reader<I: Inbox>(
     state: &State<I>,
     source: Arc<dyn Source>,
+    has_scheduler: bool,
     buffer_records: usize,
     status: watch::Sender<ReaderStatus>,
     mut work: impl FnMut(BufferReceiver),
@@ -116,7 +179,19 @@ fn new_reader<I: Inbox>(
         state.acks.set_window(window);
     }
     let (room, mut buffers) = (Arc::new(Notify::new()), Vec::new());
-    for _ in 0..state.settings.workers {
+    let Settings {
+        workers,
+        max_pending,
+        ..
+    } = state.settings;
+    let (count, shared) = match has_scheduler {
+        true => (
+            workers.min(limits::SHARED_BUFFERS_MAX),
+            max_pending.min(buffer_records),
+        ),
+        false => (workers, 0),
+    };
+    for _ in 0..count {
         let (sender, receiver) = buffer(buffer_records, room.clone());
         buffers.push(sender);
         work(receiver);
@@ -127,6 +202,7 @@ fn new_reader<I: Inbox>(
         patterns: state.patterns.clone(),
         id_header: state.settings.id_header.clone(),
         buffers,
+        shared,
         metrics: state.metrics.clone(),
         notices: state.notices.clone(),
         status,
@@ -138,7 +214,7 @@ fn new_reader<I: Inbox>(
 /// Waits for the workers, and returns the first error among them.
 async fn stop_workers<I: Inbox>(
     state: &State<I>,
-    mut workers: JoinSet<End>,
+    workers: &mut JoinSet<End>,
 ) -> Result<(), ConsumerError> {
     let mut result = Ok(());
     let all = async {
@@ -153,7 +229,6 @@ async fn stop_workers<I: Inbox>(
             workers = workers.len(),
             "shutdown timed out; rolling back unfinished transactions"
         );
-        workers.shutdown().await;
     }
     result
 }

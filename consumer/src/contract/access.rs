@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use async_trait::async_trait;
-use outbox_core::{ConsumerReady, Inbox, InboxAccess};
+use outbox_core::{ConsumerReady, Inbox, InboxAccess, InboxError, InboxFetch};
 use tokio_util::sync::CancellationToken;
 
 use crate::error::ConsumerError;
@@ -37,7 +37,9 @@ pub(crate) async fn check<I: Inbox>(
             }
             Ok(true)
         }
-        InboxAccess::Tables(reason) if !state.settings.block_key && state.has_broker => {
+        InboxAccess::Tables(reason)
+            if !state.settings.block_key && state.settings.transactional && state.has_broker =>
+        {
             tracing::warn!(consumer, "attempts are counted in memory: {reason}");
             Ok(false)
         }
@@ -52,23 +54,38 @@ pub(crate) async fn check<I: Inbox>(
     }
 }
 
-/// Finds out whether the login can call `inbox_fetch`. Waits for the database.
+/// Finds out which of the queue's functions the login can call. Waits for the database.
 pub(crate) async fn check_queue<I: Inbox>(
     state: &Arc<State<I>>,
     stop: &CancellationToken,
 ) -> Result<(), End> {
     let (consumer, process) = (state.consumer(), &state.process);
     let mut outages = Outages::new(state.clone(), stop.clone());
-    let has_queue = loop {
-        let fetched = state.contract().fetch_queue(consumer, process.run, "", 0);
-        let fetched = stop.run_until_cancelled(with_timeout("fetch", fetched));
+    let (has_queue, has_runs) = loop {
+        let fetched = stop.run_until_cancelled(with_timeout("fetch", probe_queue(state)));
         match fetched.await.ok_or(End::Stop)? {
-            Ok(rows) => break rows.is_some(),
+            Ok(found) => break found,
             Err(error) => outages.wait(INBOX, error).await?,
         }
     };
     outages.end_all();
     process.has_queue.store(has_queue, Ordering::Relaxed);
+    process.has_runs.store(has_runs, Ordering::Relaxed);
+    if !has_runs && !state.settings.transactional {
+        return Err(End::Failed(ConsumerError::Access {
+            consumer: consumer.to_owned(),
+            reason: "a handler without a transaction needs inbox_fetch_lanes, but it or the \
+                     privilege on it is missing. Hint: run outbox migrate"
+                .to_owned(),
+        }));
+    }
+    if has_queue && !has_runs && state.contract().runs().is_some() {
+        tracing::warn!(
+            consumer,
+            "inbox_fetch_lanes, or the privilege on it, is missing, so processes share work less \
+             evenly, and recover from a crash more slowly. Hint: run outbox migrate"
+        );
+    }
     match (has_queue, state.has_broker) {
         (true, true) => {}
         (true, false) => {
@@ -89,6 +106,23 @@ pub(crate) async fn check_queue<I: Inbox>(
         }
     }
     Ok(())
+}
+
+/// Returns `has_queue` and `has_runs`.
+async fn probe_queue<I: Inbox>(state: &State<I>) -> Result<(bool, bool), InboxError> {
+    let (contract, consumer, run) = (state.contract(), state.consumer(), state.process.run);
+    let has_queue = contract.fetch_queue(consumer, run, "", 0).await?.is_some();
+    let fetch = InboxFetch {
+        consumer,
+        run,
+        held: "",
+        max_rows: 0,
+        lane_rows: 1,
+    };
+    match contract.runs().filter(|_| has_queue) {
+        Some(runs) => Ok((true, runs.fetch_lanes(None, fetch).await?.is_some())),
+        None => Ok((has_queue, false)),
+    }
 }
 
 /// Repeats [`check`] for a source. The source may outlive the consumer.

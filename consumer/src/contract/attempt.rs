@@ -1,30 +1,27 @@
 //! One transaction: claim the jobs, run their handlers, verify, commit.
 
-use std::sync::atomic::Ordering;
+use std::ops::Range;
+use std::pin::pin;
 
-use outbox_core::{
-    Class, EndedTransaction, Inbox, InboxClaim, InboxCommitError, InboxContract, InboxTicket,
-};
-use tokio::sync::OwnedSemaphorePermit;
+use outbox_core::{Class, EndedTransaction, Inbox, InboxCommitError, InboxTicket};
 use tokio::time::{Instant, timeout};
 
+use super::claim::Claim;
 use super::verdict::Verdict;
-use crate::handler::Postponement;
+use crate::handler::{HandlerError, Postponement, is_unknown_type};
 use crate::jobs::job::{Failure, Job};
 use crate::limits;
 use crate::state::State;
-use crate::transaction::{Call, HandlerFailed, describe, timeout_error, with_timeout};
+use crate::transaction::{Call, HandlerFailed, describe, timeout_error};
 
 const ENDED: &str = "the handler ended its transaction, so part of its effect may be stored. \
     Hint: leave commit and rollback to the consumer";
 const ENDED_OR_DEADLOCK: &str =
     "the handler ended its transaction, or the server rolled it back after a deadlock";
 
-/// A transaction that has begun, with its slot. A connection without a slot could starve the
-/// holder of a slot that waits for the pool.
+/// A transaction that began with the commit of the one before.
 pub(super) struct Begun<Tx> {
     tx: Tx,
-    slot: OwnedSemaphorePermit,
     /// When its connection was taken.
     since: Instant,
 }
@@ -32,7 +29,13 @@ pub(super) struct Begun<Tx> {
 pub(super) enum Attempt<Tx> {
     /// It committed, with one verdict for each job. The next transaction may have begun.
     Committed(Vec<Verdict>, Option<Begun<Tx>>),
-    /// No handler ran.
+    /// Nothing was applied, because not every job may run.
+    Skipped(Vec<Verdict>),
+    /// The jobs have new suspect limits, and did not run.
+    Suspected,
+    /// A shutdown, a revoked partition or a lease that was not renewed ended it.
+    Cancelled,
+    /// The database failed before a handler got a transaction.
     NotStarted(String),
     Failed(Failed),
 }
@@ -42,32 +45,31 @@ pub(super) struct Failed {
     pub(super) failure: Failure,
     /// The jobs that were claimed.
     pub(super) claimed: Vec<usize>,
-    /// The job that failed just as it would have alone.
-    pub(super) culprit: Option<usize>,
-    /// How many jobs precede the failing one, where that is known.
-    pub(super) after: Option<usize>,
+    /// Those among `claimed` whose call failed, or all of them.
+    pub(super) call: Range<usize>,
     /// The handler asked to run later, without using an attempt.
     pub(super) postponement: Option<Postponement>,
-    /// The number of jobs in the call that failed, if it was the transaction's first.
-    pub(super) first_call: Option<usize>,
+    pub(super) is_unknown_type: bool,
     /// The handler certainly committed or rolled back.
     pub(super) has_ended: bool,
     /// The rollback found no sign that the handler had ended the transaction.
     pub(super) is_rolled_back: bool,
 }
 
-/// Runs one attempt. With `more`, the next transaction may begin with its commit.
+/// Runs one attempt. If it `chains`, the next transaction may begin with its commit.
 pub(super) async fn attempt<I: Inbox>(
     state: &State<I>,
-    jobs: &mut [Job],
-    slot: Slot<I::Tx>,
-    more: bool,
+    jobs: &[Job],
+    claim: &Claim,
+    begun: Option<Begun<I::Tx>>,
+    chains: bool,
 ) -> Attempt<I::Tx> {
-    let (begun, ticket, verdicts) = match claim(state, jobs, slot).await {
+    let (tx, since) = begun.map(|begun| (begun.tx, begun.since)).unzip();
+    let (tx, ticket, verdicts) = match claim.begin(state, tx).await {
         Ok(claimed) => claimed,
         Err(error) => return Attempt::NotStarted(error),
     };
-    let Begun { tx, slot, since } = begun;
+    let since = since.unwrap_or_else(Instant::now);
     let calls = jobs
         .iter()
         .enumerate()
@@ -80,126 +82,90 @@ pub(super) async fn attempt<I: Inbox>(
             attempt: job.attempt(),
         })
         .collect();
-    let mut failed = match state.applier.handle(tx, &calls).await {
-        Ok(tx) => {
-            let chain = more && since.elapsed() < limits::CONNECTION_KEPT_MAX;
-            let verified = (!calls.is_empty()).then_some(&ticket);
-            let commit = state.contract().commit_claimed(tx, verified, chain);
-            match timeout(limits::INBOX_TIMEOUT, commit).await {
-                Ok(Ok(next)) => {
-                    let next = next.map(|tx| Begun { tx, slot, since });
-                    return Attempt::Committed(verdicts, next);
+    // The handler keeps its connection until the session has ended, so that no other user gets it.
+    let mut handling = pin!(state.applier.handle(tx, &calls));
+    let mut failed = match state
+        .process
+        .abandon
+        .run_until_cancelled(&mut handling)
+        .await
+    {
+        Some(Ok(tx)) => {
+            let chain = chains
+                && since.elapsed() < limits::CONNECTION_KEPT_MAX
+                && state.process.scheduler.has_more(jobs[jobs.len() - 1].lane);
+            match commit(state, tx, &ticket, !calls.is_empty(), chain).await {
+                Ok(next) => {
+                    return Attempt::Committed(verdicts, next.map(|tx| Begun { tx, since }));
                 }
-                Ok(Err(error)) => commit_failed(error, &ticket),
-                Err(_) => Failed::new(timeout_error("commit"), None),
+                Err(failed) if calls.is_empty() => {
+                    return Attempt::NotStarted(failed.failure.error);
+                }
+                Err(failed) => Failed {
+                    call: 0..calls.len(),
+                    ..failed
+                },
             }
         }
-        Err(error) => handler_failed(state.contract(), error, &ticket).await,
+        Some(Err(error)) => handler_failed(state, error, &ticket).await,
+        None => {
+            terminate(state, &ticket).await;
+            return Attempt::Cancelled;
+        }
     };
     failed.claimed = calls.iter().map(|call| call.at).collect();
-    match failed.claimed[..] {
-        [] => return Attempt::NotStarted(failed.failure.error),
-        [only] => failed.culprit = Some(only),
-        [first, ..] => failed.culprit = failed.culprit.filter(|at| *at == first),
-    }
     Attempt::Failed(failed)
 }
 
-/// A permit to run a transaction.
-pub(super) enum Slot<Tx> {
-    Free(OwnedSemaphorePermit),
-    Begun(Begun<Tx>),
-}
-
-async fn claim<I: Inbox>(
+pub(super) async fn commit<I: Inbox>(
     state: &State<I>,
-    jobs: &mut [Job],
-    slot: Slot<I::Tx>,
-) -> Result<(Begun<I::Tx>, InboxTicket, Vec<Verdict>), String> {
-    let (contract, consumer) = (state.contract(), state.consumer());
-    let alone = jobs[0].runs_alone();
-    let started = alone || state.process.careful.load(Ordering::Relaxed);
-    let (kept, slot) = match slot {
-        Slot::Free(slot) => (None, slot),
-        Slot::Begun(Begun { tx, slot, since }) => (Some((tx, since)), slot),
-    };
-    // The calls below need a connection, and this one may be the pool's last.
-    let kept = kept.filter(|_| !started && !jobs.iter().any(|job| job.positional));
-    for job in jobs.iter_mut() {
-        identify(state, job).await?;
+    tx: I::Tx,
+    ticket: &InboxTicket,
+    verify: bool,
+    chain: bool,
+) -> Result<Option<I::Tx>, Failed> {
+    let commit = state
+        .contract()
+        .commit_claimed(tx, verify.then_some(ticket), chain);
+    match timeout(limits::INBOX_TIMEOUT, commit).await {
+        Ok(committed) => committed.map_err(|error| commit_failed(error, ticket)),
+        Err(_) => Err(Failed::new(timeout_error("commit"), None)),
     }
-    let references: String = jobs.iter().map(|job| job.reference.as_str()).collect();
-    if started {
-        let start = contract.start(consumer, &references, state.process.run, alone);
-        with_timeout("start", start).await?;
-    }
-    let (mut tx, since) = match kept {
-        Some(kept) => kept,
-        None => {
-            let tx = with_timeout("begin", state.applier.inbox.begin()).await?;
-            (tx, Instant::now())
-        }
-    };
-    let claim = InboxClaim {
-        consumer,
-        references: &references,
-        attempts: jobs[0].attempts(),
-        started,
-        timeout: state.applier.attempt_timeout,
-    };
-    let ticket = with_timeout("claim", contract.claim(&mut tx, claim)).await?;
-    let verdicts = Verdict::parse(&ticket.verdicts);
-    let Some(verdicts) = verdicts.filter(|verdicts| verdicts.len() == jobs.len()) else {
-        let (verdicts, count) = (&ticket.verdicts, jobs.len());
-        return Err(format!(
-            "claim: the inbox returned {verdicts:?} for {count} messages"
-        ));
-    };
-    Ok((Begun { tx, slot, since }, ticket, verdicts))
 }
 
-/// Replaces an id that is derived from a position, once.
-pub(super) async fn identify<I: Inbox>(state: &State<I>, job: &mut Job) -> Result<(), String> {
-    if job.positional {
-        let (consumer, created) = (state.consumer(), job.record.timestamp.timestamp_millis());
-        let id = state.contract().identify(consumer, job.id, created);
-        job.identify(consumer, with_timeout("identify", id).await?);
-    }
-    Ok(())
-}
-
-async fn handler_failed<Tx: Send>(
-    contract: &dyn InboxContract<Tx>,
-    handler: HandlerFailed<Tx>,
+/// Ends the transaction of a handler that has failed.
+pub(super) async fn handler_failed<I: Inbox>(
+    state: &State<I>,
+    handler: HandlerFailed<I::Tx>,
     ticket: &InboxTicket,
 ) -> Failed {
-    let class = handler.error.class();
-    let mut failed = Failed::new(handler.error.to_string(), Some(ticket));
-    failed.failure.is_permanent = class == Class::Permanent;
-    failed.postponement = Postponement::of(&handler.error);
-    failed.first_call = handler.is_first.then_some(handler.records);
-    failed.after = handler.after;
-    failed.culprit = handler.after.filter(|_| handler.records == 1);
-    // A statement of the handler may still be running, with its locks.
-    let abandoned = match handler.tx {
+    let mut failed = Failed::of_handler(&handler.error, Some(ticket));
+    failed.call = handler.call;
+    match handler.tx {
         Some(tx) if !handler.timed_out => {
-            let rolling_back = timeout(limits::PROBE_TIMEOUT, contract.roll_back(tx, ticket));
-            match rolling_back.await {
+            match timeout(
+                limits::PROBE_TIMEOUT,
+                state.contract().roll_back(tx, ticket),
+            )
+            .await
+            {
                 Ok(Some(ended)) => failed.note(ended),
                 Ok(None) => failed.is_rolled_back = true,
                 Err(_) => {}
             }
-            return failed;
         }
-        kept => kept,
-    };
-    match timeout(limits::PROBE_TIMEOUT, contract.terminate(ticket)).await {
+        _abandoned => terminate(state, ticket).await,
+    }
+    failed
+}
+
+/// A statement of the handler may still be running, with its locks.
+async fn terminate<I: Inbox>(state: &State<I>, ticket: &InboxTicket) {
+    match timeout(limits::PROBE_TIMEOUT, state.contract().terminate(ticket)).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::warn!(%error, "failed to end the session of a handler"),
         Err(_) => tracing::warn!("timed out ending the session of a handler"),
     }
-    drop(abandoned);
-    failed
 }
 
 fn commit_failed(error: InboxCommitError, ticket: &InboxTicket) -> Failed {
@@ -224,19 +190,41 @@ impl Failed {
                 ticket: ticket.map(|ticket| ticket.ticket.clone()),
             },
             claimed: Vec::new(),
-            culprit: None,
-            after: None,
+            call: 0..0,
             postponement: None,
-            first_call: None,
+            is_unknown_type: false,
             has_ended: false,
             is_rolled_back: false,
+        }
+    }
+
+    pub(super) fn of_handler(error: &HandlerError, ticket: Option<&InboxTicket>) -> Self {
+        Self::new(String::new(), ticket).reported_as(error)
+    }
+
+    /// Takes the text and the class of the handler's error, unless it has ended its transaction.
+    pub(super) fn reported_as(mut self, error: &HandlerError) -> Self {
+        if !self.has_ended {
+            self.failure.error = error.to_string();
+            self.failure.is_permanent = error.class() == Class::Permanent;
+            self.postponement = Postponement::of(error);
+            self.is_unknown_type = is_unknown_type(error);
+        }
+        self
+    }
+
+    /// Returns the error for the caller of a closing transaction.
+    pub(super) fn error(&self) -> HandlerError {
+        match self.failure.is_permanent {
+            true => HandlerError::permanent(&*self.failure.error),
+            false => HandlerError::transient(&*self.failure.error),
         }
     }
 
     fn note(&mut self, ended: EndedTransaction) {
         self.has_ended = ended == EndedTransaction::ByHandler;
         self.failure.is_permanent |= self.has_ended;
-        self.postponement = self.postponement.filter(|_| !self.has_ended);
+        self.is_unknown_type &= !self.has_ended;
         let what = match ended {
             EndedTransaction::ByHandler => ENDED,
             _ => ENDED_OR_DEADLOCK,

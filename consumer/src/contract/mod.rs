@@ -2,11 +2,16 @@
 //!
 //! - `access`: the check before a subscription.
 //! - `queue`: fetches from the queue in the database.
-//! - `worker`: forms batches, and acts on the result of each attempt.
-//! - `attempt`, `verdict`: one transaction, and what its claim returns.
+//! - `worker`: takes jobs from the scheduler, and acts on the result of each attempt.
+//! - `delivery`, `completer`: an attempt without a transaction, and the calls that those share.
+//! - `attempt`: an attempt in one transaction.
+//! - `claim`, `verdict`: what precedes a handler, and what the claim returns.
 
 pub(crate) mod access;
 mod attempt;
+mod claim;
+pub(crate) mod completer;
+mod delivery;
 pub(crate) mod queue;
 mod verdict;
 pub(crate) mod worker;

@@ -16,6 +16,10 @@ pub(super) enum Verdict {
 }
 
 impl Verdict {
+    pub(super) fn all_apply(verdicts: &[Self]) -> bool {
+        verdicts.iter().all(|verdict| *verdict == Self::Apply)
+    }
+
     /// Reads one letter for each message. Returns `None` if a letter is unknown.
     pub(super) fn parse(letters: &str) -> Option<Vec<Self>> {
         let verdict = |letter| match letter {

@@ -1,15 +1,19 @@
 //! A message on its way to its handler, from the broker or from the queue in the inbox.
 
+use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use chrono::{DateTime, Utc};
 use outbox_core::{DeferredMessage, Record, TopicPartition, TopicPattern};
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::envelope::Envelope;
 use super::reference::{id_of, lane_of, reference};
-use crate::reader::buffer::{Item, SharedProgress};
+use crate::handler::Postponement;
+use crate::reader::buffer::{Hold, Item, SharedProgress};
 
 /// A message with this many deliveries leaves RabbitMQ at once. Its default limit is 20.
 const DELIVERIES_MAX: u64 = 5;
@@ -18,6 +22,7 @@ pub(crate) struct Job {
     pub(crate) record: Arc<Record>,
     pub(crate) id: Uuid,
     pub(crate) reference: String,
+    pub(crate) lane: LaneId,
     pub(crate) handler: usize,
     pub(crate) origin: Origin,
     /// Its id comes from its position, and `inbox_identify` has not seen it.
@@ -31,20 +36,42 @@ pub(crate) struct Job {
     envelope: Option<Vec<u8>>,
     /// It waits in memory until then.
     pub(crate) not_before: Option<Instant>,
-    /// How often its handler has reported an outage while it was in memory.
+    /// How often it has waited in memory.
     pub(crate) pauses: u32,
+    /// Its only remaining step is `inbox_requeue`.
+    pub(crate) deferral: Option<Reason>,
+    /// The size of the largest batch that it may join.
+    pub(crate) limit: usize,
+    /// It was running during a crash, and at most this many such jobs may run at once. 0 otherwise.
+    pub(crate) suspect_limit: u32,
+    /// Since when it has waited for its key to leave the queue.
+    pub(crate) draining_since: Option<Instant>,
+    /// Cancelled when its lease is lost. A job with a transaction relies on its claim instead.
+    lease: Option<CancellationToken>,
+}
+
+/// A key's jobs from the broker and those from the queue do not wait for each other in memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct LaneId {
+    digest: u128,
+    /// Its jobs come from the queue.
+    pub(crate) deferred: bool,
+}
+
+impl fmt::Display for LaneId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:032x}", self.digest)
+    }
 }
 
 pub(crate) enum Origin {
-    Broker(SharedProgress),
+    Broker {
+        progress: SharedProgress,
+        _hold: Hold,
+    },
     Deferred {
         attempts: u32,
         alone: bool,
-    },
-    /// A deferred message whose envelope cannot be read.
-    Unreadable {
-        attempts: u32,
-        error: String,
     },
     /// A deferred message whose topic no pattern covers.
     Unhandled {
@@ -61,47 +88,94 @@ pub(crate) struct Failure {
     pub(crate) ticket: Option<String>,
 }
 
-impl Failure {
-    /// The failure of a job that cannot run.
-    pub(crate) fn permanent(error: String) -> Self {
-        Self {
-            error,
-            is_permanent: true,
-            ticket: None,
+/// Why a job moves to the queue. The last two need `inbox_requeue`, and use no attempt.
+#[derive(Clone)]
+pub(crate) enum Reason {
+    /// It has not run.
+    Turn,
+    Failed(Arc<Failure>),
+    /// Its handler asked for it.
+    Postponed(Arc<Failure>, Postponement),
+    /// It waits this long, although it has not failed by itself.
+    Delayed(Arc<Failure>, Duration),
+}
+
+impl Reason {
+    pub(crate) fn failure(&self) -> Option<&Failure> {
+        match self {
+            Self::Turn => None,
+            Self::Failed(failure) | Self::Postponed(failure, _) | Self::Delayed(failure, _) => {
+                Some(failure)
+            }
         }
     }
 }
 
 impl Job {
-    pub(crate) fn delivered(consumer: &str, item: Item) -> Self {
+    fn new(
+        record: Arc<Record>,
+        id: Uuid,
+        reference: String,
+        handler: usize,
+        origin: Origin,
+    ) -> Self {
+        let deferred = !matches!(origin, Origin::Broker { .. });
         Self {
-            reference: reference(consumer, item.id, &item.record),
-            positional: item.record.id.is_none(),
-            record: item.record,
-            id: item.id,
-            handler: item.handler,
-            origin: Origin::Broker(item.progress),
+            lane: LaneId {
+                digest: lane_of(&reference),
+                deferred,
+            },
+            positional: !deferred && record.id.is_none(),
+            record,
+            id,
+            reference,
+            handler,
+            origin,
             failures: 0,
             failing_since: None,
             suspected_commit: None,
             envelope: None,
             not_before: None,
             pauses: 0,
+            deferral: None,
+            limit: usize::MAX,
+            suspect_limit: 0,
+            draining_since: None,
+            lease: None,
         }
     }
 
-    pub(crate) fn deferred(row: DeferredMessage, patterns: &[TopicPattern]) -> Self {
+    pub(crate) fn delivered(consumer: &str, item: Item, hold: Hold) -> Self {
+        let count = item.record.headers.get("x-delivery-count");
+        let count = count.and_then(|count| count.parse::<u64>().ok());
+        let reference = reference(consumer, item.id, &item.record);
+        let origin = Origin::Broker {
+            progress: item.progress,
+            _hold: hold,
+        };
+        Self {
+            deferral: (count >= Some(DELIVERIES_MAX)).then_some(Reason::Turn),
+            ..Self::new(item.record, item.id, reference, item.handler, origin)
+        }
+    }
+
+    pub(crate) fn deferred(
+        row: DeferredMessage,
+        patterns: &[TopicPattern],
+        lease: Option<CancellationToken>,
+    ) -> Self {
         let (id, attempts, alone) = (id_of(&row.reference), row.attempts, row.alone);
-        let (envelope, handler, origin) = match Envelope::read(&row.envelope) {
-            Ok(envelope) => match patterns.iter().position(|p| p.matches(&envelope.topic)) {
-                Some(handler) => (envelope, handler, Origin::Deferred { attempts, alone }),
-                None => (envelope, 0, Origin::Unhandled { attempts }),
-            },
-            Err(error) => {
-                let error = format!("the deferred message's envelope cannot be read: {error}");
-                let origin = Origin::Unreadable { attempts, error };
-                (Envelope::default(), 0, origin)
-            }
+        let envelope = Envelope::read(&row.envelope);
+        let unreadable = envelope.as_ref().err().map(|error| Failure {
+            error: format!("the deferred message's envelope cannot be read: {error}"),
+            is_permanent: true,
+            ticket: None,
+        });
+        let envelope = envelope.unwrap_or_default();
+        let handler = patterns.iter().position(|p| p.matches(&envelope.topic));
+        let origin = match (handler, &unreadable) {
+            (None, None) => Origin::Unhandled { attempts },
+            _ => Origin::Deferred { attempts, alone },
         };
         let partition = TopicPartition {
             topic: envelope.topic.into(),
@@ -117,40 +191,41 @@ impl Job {
             headers: envelope.headers,
             timestamp: envelope.time,
         };
+        let handler = handler.unwrap_or_default();
         Self {
-            record: Arc::new(record),
-            id,
-            reference: row.reference,
-            handler,
-            origin,
-            positional: false,
-            failures: 0,
             failing_since: envelope.failing_since,
-            suspected_commit: None,
             envelope: Some(row.envelope),
-            not_before: None,
-            pauses: 0,
+            deferral: unreadable.map(|failure| Reason::Failed(Arc::new(failure))),
+            lease,
+            ..Self::new(Arc::new(record), id, row.reference, handler, origin)
         }
     }
 
-    /// Returns the job of the row that `inbox_defer` stores for this one, without an error.
-    pub(crate) fn deferred_until(&self, not_before: Instant) -> Self {
-        Self {
-            record: self.record.clone(),
-            reference: self.reference.clone(),
-            origin: Origin::Deferred {
-                attempts: 0,
-                alone: false,
-            },
-            suspected_commit: self.suspected_commit.clone(),
-            envelope: None,
-            not_before: Some(not_before),
-            ..*self
+    /// Makes its lane wait in memory, without a worker.
+    pub(crate) fn pause(&mut self, time: Duration) {
+        self.pauses = self.pauses.saturating_add(1);
+        self.not_before = Some(Instant::now() + time);
+    }
+
+    /// Returns whether giving it back to the queue would lose progress.
+    pub(crate) fn has_begun(&self) -> bool {
+        self.deferral.is_some()
+            || self.suspected_commit.is_some()
+            || self.limit < usize::MAX
+            || self.pauses > 0
+            || self.runs_alone()
+    }
+
+    /// Returns the token that is cancelled when another process may have its lane.
+    pub(crate) fn revoked(&self) -> Option<&CancellationToken> {
+        match &self.origin {
+            Origin::Broker { progress, .. } => Some(progress.revoked()),
+            _ => self.lease.as_ref(),
         }
     }
 
-    pub(crate) fn lane(&self) -> &str {
-        lane_of(&self.reference)
+    pub(crate) fn is_revoked(&self) -> bool {
+        self.revoked().is_some_and(CancellationToken::is_cancelled)
     }
 
     /// About how much memory it takes.
@@ -179,10 +254,8 @@ impl Job {
     /// The attempts that came with its row, or `None` for a job from the broker.
     pub(crate) fn attempts(&self) -> Option<u32> {
         match self.origin {
-            Origin::Broker(_) => None,
-            Origin::Deferred { attempts, .. }
-            | Origin::Unreadable { attempts, .. }
-            | Origin::Unhandled { attempts } => Some(attempts),
+            Origin::Broker { .. } => None,
+            Origin::Deferred { attempts, .. } | Origin::Unhandled { attempts } => Some(attempts),
         }
     }
 
@@ -194,11 +267,5 @@ impl Job {
 
     pub(crate) fn runs_alone(&self) -> bool {
         matches!(self.origin, Origin::Deferred { alone: true, .. })
-    }
-
-    pub(crate) fn nears_delivery_limit(&self) -> bool {
-        let count = self.record.headers.get("x-delivery-count");
-        let count = count.and_then(|count| count.parse::<u64>().ok());
-        self.attempts().is_none() && count.is_some_and(|count| count >= DELIVERIES_MAX)
     }
 }

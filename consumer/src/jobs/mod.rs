@@ -2,17 +2,23 @@
 
 mod envelope;
 pub(crate) mod job;
+mod lease;
 pub(crate) mod reference;
 pub(crate) mod scheduler;
 mod wakeups;
+mod window;
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, PoisonError};
 
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use crate::monitoring::throttle::Throttle;
 use crate::monitoring::unavailable::Unavailable;
+use lease::Lease;
 use scheduler::Scheduler;
 use wakeups::Wakeups;
 
@@ -23,27 +29,35 @@ pub(crate) struct Process {
     pub(crate) careful: AtomicBool,
     /// The schema has `inbox_fetch` and `inbox_requeue`. It is set before any task starts.
     pub(crate) has_queue: AtomicBool,
+    /// It also has `inbox_fetch_lanes` and the other calls that know a process by its run.
+    pub(crate) has_runs: AtomicBool,
     pub(crate) scheduler: Scheduler,
     /// Notified after each poll of the queue that has succeeded.
     pub(crate) polled: Notify,
     pub(crate) unavailable: Unavailable,
-    workers: u32,
-    /// One for each transaction that runs a handler.
-    slots: Arc<Semaphore>,
+    pub(crate) lease: Lease,
+    /// Cancels the handlers that are still running when a shutdown times out.
+    pub(crate) abandon: CancellationToken,
+    pub(crate) full_warning: Throttle,
+    /// Those that were logged.
+    suspect_limits: Mutex<BTreeSet<u32>>,
     pub(crate) wakeups: Wakeups,
 }
 
 impl Process {
-    pub(crate) fn new(consumer: &str, workers: usize) -> Self {
+    pub(crate) fn new(consumer: &str, workers: usize, batch: usize) -> Self {
         Self {
             run: uuid::Builder::from_random_bytes(rand::random()).into_uuid(),
             careful: AtomicBool::new(false),
             has_queue: AtomicBool::new(false),
-            scheduler: Scheduler::default(),
+            has_runs: AtomicBool::new(false),
+            scheduler: Scheduler::new(workers, batch),
             polled: Notify::new(),
             unavailable: Unavailable::new(consumer),
-            workers: u32::try_from(workers).unwrap_or(u32::MAX),
-            slots: Arc::new(Semaphore::new(workers)),
+            lease: Lease::new(),
+            abandon: CancellationToken::new(),
+            full_warning: Throttle::default(),
+            suspect_limits: Mutex::default(),
             wakeups: Wakeups::default(),
         }
     }
@@ -52,10 +66,12 @@ impl Process {
         self.has_queue.load(Ordering::Relaxed)
     }
 
-    /// Waits for one slot, or for all of them. Waiters are served in order.
-    pub(crate) async fn slot(&self, alone: bool) -> OwnedSemaphorePermit {
-        let count = if alone { self.workers } else { 1 };
-        let slots = self.slots.clone().acquire_many_owned(count);
-        slots.await.expect("the semaphore is never closed")
+    pub(crate) fn has_runs(&self) -> bool {
+        self.has_runs.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn is_new_suspect_limit(&self, limit: u32) -> bool {
+        let limits = self.suspect_limits.lock();
+        limits.unwrap_or_else(PoisonError::into_inner).insert(limit)
     }
 }

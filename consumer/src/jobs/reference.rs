@@ -16,8 +16,9 @@ pub(crate) fn id_of(reference: &str) -> Uuid {
     id.unwrap_or_default()
 }
 
-pub(crate) fn lane_of(reference: &str) -> &str {
-    reference.get(2 * PART..).unwrap_or_default()
+pub(crate) fn lane_of(reference: &str) -> u128 {
+    let digits = reference.get(2 * PART..).unwrap_or_default();
+    u128::from_str_radix(digits, 16).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -2,4 +2,5 @@
 
 pub(crate) mod health;
 pub(crate) mod notices;
+pub(crate) mod throttle;
 pub(crate) mod unavailable;

@@ -7,15 +7,13 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::monitoring::notices::{Notice, Notices};
+use crate::monitoring::throttle::Throttle;
 
 /// Users filter log output by this name, so it does not follow the module's path.
 const LOGGER: &str = "outbox_consumer::postponed";
 
 /// The subject of [`HandlerError::outage`](crate::HandlerError::outage).
 pub(crate) const DEPENDENCY: &str = "a dependency of the handler";
-
-/// The least time between two warnings.
-const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// An outage has ended after this long without an error. The database's backoff is at most 30 s.
 const QUIET: Duration = Duration::from_secs(60);
@@ -24,11 +22,11 @@ const QUIET: Duration = Duration::from_secs(60);
 pub(crate) struct Unavailable {
     consumer: String,
     state: Mutex<Outage>,
+    warning: Throttle,
 }
 
 #[derive(Default)]
 struct Outage {
-    warned_at: Option<Instant>,
     errors: u32,
     /// The message of the last error. Other keys prove nothing: they may call something else.
     last: Option<(Uuid, Instant)>,
@@ -39,6 +37,7 @@ impl Unavailable {
         Self {
             consumer: consumer.to_owned(),
             state: Mutex::default(),
+            warning: Throttle::default(),
         }
     }
 
@@ -47,12 +46,7 @@ impl Unavailable {
     }
 
     pub(crate) fn warn(&self, error: &str) {
-        let mut state = self.state();
-        if state
-            .warned_at
-            .is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)
-        {
-            state.warned_at = Some(Instant::now());
+        if self.warning.allows() {
             tracing::warn!(
                 target: LOGGER,
                 consumer = self.consumer,

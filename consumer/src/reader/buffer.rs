@@ -1,4 +1,5 @@
-//! The bounded buffer between the reader and each worker.
+//! A bounded buffer for the records of some keys. One worker of `fallback` empties it. With a
+//! scheduler, any worker takes its records, which count against it until they have an outcome.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -6,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use chrono::{DateTime, Utc};
 use outbox_core::Record;
 use tokio::sync::{Notify, mpsc};
+use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use crate::limits;
@@ -29,31 +31,99 @@ fn bytes_of(record: &Record) -> usize {
 
 /// One partition's progress: the reader hands out, the workers finish.
 #[derive(Clone)]
-pub(crate) struct SharedProgress(Arc<Mutex<Progress>>);
+pub(crate) struct SharedProgress(Arc<PartitionState>);
+
+struct PartitionState {
+    progress: Mutex<Progress>,
+    /// Its records in all buffers.
+    held: Count,
+    revoked: CancellationToken,
+}
 
 impl SharedProgress {
     pub(crate) fn new(progress: Progress) -> Self {
-        Self(Arc::new(Mutex::new(progress)))
+        Self(Arc::new(PartitionState {
+            progress: Mutex::new(progress),
+            held: Count::default(),
+            revoked: CancellationToken::new(),
+        }))
     }
 
     /// Held for a few instructions, never across an await.
     pub(crate) fn lock(&self) -> MutexGuard<'_, Progress> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0
+            .progress
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Cancelled when the partition is no longer this process's.
+    pub(crate) fn revoked(&self) -> &CancellationToken {
+        &self.0.revoked
+    }
+
+    /// Returns whether it holds less than one of `parts` of `records`, and of a buffer's bytes.
+    pub(crate) fn is_below(&self, records: usize, parts: usize) -> bool {
+        let held = &self.0.held;
+        held.records() < records.div_ceil(parts) && held.bytes() < limits::QUEUE_BYTES_MAX / parts
+    }
+}
+
+#[derive(Default)]
+struct Count {
+    records: AtomicUsize,
+    bytes: AtomicUsize,
+}
+
+impl Count {
+    fn records(&self) -> usize {
+        self.records.load(Ordering::Relaxed)
+    }
+
+    fn bytes(&self) -> usize {
+        self.bytes.load(Ordering::Relaxed)
+    }
+}
+
+/// Counts a record against its buffer and its partition until it is dropped.
+pub(crate) struct Hold {
+    usage: Arc<Usage>,
+    partition: SharedProgress,
+    bytes: usize,
+}
+
+impl Hold {
+    fn counts(&self) -> [&Count; 2] {
+        [&self.usage.held, &self.partition.0.held]
+    }
+}
+
+impl Drop for Hold {
+    fn drop(&mut self) {
+        for count in self.counts() {
+            count.bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+            let left = count.records.fetch_sub(1, Ordering::Relaxed) - 1;
+            // The reader refills in steps, and at the latest when half of the records are gone.
+            if left.is_multiple_of(limits::BATCH_RECORDS) || left.is_power_of_two() {
+                self.usage.room.notify_one();
+            }
+        }
     }
 }
 
 /// Creates a buffer for `records` records. `room` is notified when the reader may be able to
 /// continue.
 pub(crate) fn buffer(records: usize, room: Arc<Notify>) -> (BufferSender, BufferReceiver) {
-    let (sender, receiver) = mpsc::channel(records);
+    let (sender, receiver) = mpsc::unbounded_channel();
     let usage = Arc::new(Usage {
-        bytes: AtomicUsize::new(0),
+        held: Count::default(),
         stalled: AtomicBool::new(false),
         batch_time: AtomicI64::new(UNUSED),
         room,
     });
     let sender = BufferSender {
         sender,
+        capacity: records,
         usage: usage.clone(),
     };
     (sender, BufferReceiver { receiver, usage })
@@ -65,7 +135,7 @@ const IDLE: i64 = i64::MAX;
 const UNUSED: i64 = i64::MIN;
 
 struct Usage {
-    bytes: AtomicUsize,
+    held: Count,
     stalled: AtomicBool,
     /// The enqueue time of the first record of the worker's batch, in milliseconds since 1970.
     batch_time: AtomicI64,
@@ -74,32 +144,40 @@ struct Usage {
 
 /// The reader's end.
 pub(crate) struct BufferSender {
-    sender: mpsc::Sender<Item>,
+    sender: mpsc::UnboundedSender<(Item, Hold)>,
+    capacity: usize,
     usage: Arc<Usage>,
 }
 
 impl BufferSender {
     /// Whether one more record fits. Only the reader adds, so the result holds until it does.
     pub(crate) fn fits(&self, record: &Record) -> bool {
-        let bytes = self.usage.bytes.load(Ordering::Relaxed);
+        let bytes = self.usage.held.bytes();
         let fits = bytes == 0 || bytes + bytes_of(record) <= limits::QUEUE_BYTES_MAX;
-        fits && self.sender.capacity() > 0
+        fits && self.usage.held.records() < self.capacity
     }
 
-    /// Adds an item that fits.
+    /// Adds an item that fits, or that is within its partition's share.
     pub(crate) fn push(&self, item: Item) {
-        let bytes = bytes_of(&item.record);
-        self.usage.bytes.fetch_add(bytes, Ordering::Relaxed);
+        let hold = Hold {
+            usage: self.usage.clone(),
+            partition: item.progress.clone(),
+            bytes: bytes_of(&item.record),
+        };
+        for count in hold.counts() {
+            count.records.fetch_add(1, Ordering::Relaxed);
+            count.bytes.fetch_add(hold.bytes, Ordering::Relaxed);
+        }
         // It fails only when the worker has ended, and then the whole run ends: the item is read
         // again by the next one.
-        let _ = self.sender.try_send(item);
+        let _ = self.sender.send((item, hold));
     }
 
     /// Whether it is at most half full. Only then does the reader fetch again for a worker that is
     /// behind.
     pub(crate) fn is_half_empty(&self) -> bool {
-        self.sender.capacity() >= self.sender.max_capacity().div_ceil(2)
-            && self.usage.bytes.load(Ordering::Relaxed) <= limits::QUEUE_BYTES_MAX / 2
+        self.usage.held.records() <= self.capacity / 2
+            && self.usage.held.bytes() <= limits::QUEUE_BYTES_MAX / 2
     }
 
     /// Returns the enqueue time of the oldest record in its worker's batch, or `None` without a
@@ -111,7 +189,7 @@ impl BufferSender {
     /// Whether its worker has had records, and has finished them all.
     pub(crate) fn is_idle(&self) -> bool {
         let idle = self.usage.batch_time.load(Ordering::Relaxed) == IDLE;
-        idle && self.sender.capacity() == self.sender.max_capacity()
+        idle && self.usage.held.records() == 0
     }
 
     /// Whether its worker waits for a retry, so that the reader should continue without it.
@@ -122,7 +200,7 @@ impl BufferSender {
 
 /// The worker's end.
 pub(crate) struct BufferReceiver {
-    receiver: mpsc::Receiver<Item>,
+    receiver: mpsc::UnboundedReceiver<(Item, Hold)>,
     usage: Arc<Usage>,
 }
 
@@ -135,14 +213,21 @@ impl BufferReceiver {
             self.usage.batch_time.store(IDLE, Ordering::Relaxed);
         }
         self.receiver.recv_many(&mut items, max).await;
-        if let Some(first) = items.first() {
+        if let Some((first, _)) = items.first() {
             let enqueued = first.record.timestamp.timestamp_millis();
             self.usage.batch_time.store(enqueued, Ordering::Relaxed);
         }
-        let bytes = items.iter().map(|item| bytes_of(&item.record)).sum();
-        self.usage.bytes.fetch_sub(bytes, Ordering::Relaxed);
+        let items = items.into_iter().map(|(item, _)| item).collect();
         self.usage.room.notify_one();
         items
+    }
+
+    /// The next items, which keep their room. Returns `None` when the reader has ended.
+    pub(crate) async fn next_held(&mut self) -> Option<Vec<(Item, Hold)>> {
+        let mut items = Vec::new();
+        let count = self.receiver.recv_many(&mut items, usize::MAX).await;
+        self.usage.batch_time.store(IDLE, Ordering::Relaxed);
+        (count > 0).then_some(items)
     }
 
     /// Whether the next items are here already.

@@ -1,9 +1,9 @@
-//! The reader: fetches records, spreads them over the workers by key, and commits offsets.
+//! The reader: fetches records, spreads them over the buffers by key, and commits offsets.
 //!
-//! A worker with a full buffer pauses its partition (backpressure), but only while the other
-//! workers are busy too. If it waits for a retry, or another worker is idle, the reader leaves its
-//! records out and fetches them again when the buffer has room. So a poisoned or slow key costs no
-//! memory and stalls no other worker, however long it takes.
+//! A full buffer pauses a partition (backpressure), but only while the other buffers have records
+//! too. If its worker waits for a retry, or another buffer is empty, the reader leaves its records
+//! out and fetches them again when it has room. So a poisoned or slow key costs no memory and
+//! stalls no other buffer, however long it takes.
 
 pub(crate) mod acks;
 pub(crate) mod buffer;
@@ -66,6 +66,9 @@ pub(crate) struct Fetcher {
     pub(crate) patterns: Vec<TopicPattern>,
     pub(crate) id_header: Option<String>,
     pub(crate) buffers: Vec<BufferSender>,
+    /// Each partition may hold its share of this many records even in full buffers, so that a hot
+    /// key delays no other partition. It is 0 if each buffer has one worker.
+    pub(crate) shared: usize,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) notices: Notices,
     /// This process's progress, for its reports.
@@ -107,6 +110,8 @@ struct Partition {
     progress: SharedProgress,
     /// Fetched and not handed out: from the progress' position on.
     held: Fetch,
+    /// The number of partitions that are read.
+    siblings: usize,
     /// A fetch has returned a record.
     has_fetched: bool,
     /// After a failure: not before this.
@@ -150,8 +155,9 @@ impl Reader {
     async fn read_loop(&mut self) {
         loop {
             self.refresh().await;
-            let mut moved = false;
+            let (mut moved, count) = (false, self.partitions.len());
             for partition in self.partitions.values_mut() {
+                partition.siblings = count;
                 moved |= self.fetcher.read(partition).await;
             }
             self.update_health();
@@ -198,7 +204,8 @@ impl Reader {
         // Drop revoked partitions before the next await, because their offsets must not be
         // committed.
         let held: BTreeSet<_> = found.iter().collect();
-        for (of, _) in self.partitions.extract_if(.., |of, _| !held.contains(of)) {
+        for (of, gone) in self.partitions.extract_if(.., |of, _| !held.contains(of)) {
+            gone.progress.revoked().cancel();
             tracing::info!(
                 topic = &*of.topic,
                 partition = of.partition,
@@ -413,7 +420,10 @@ impl Fetcher {
         let mut moved = false;
         for (worker, buffer) in self.buffers.iter().enumerate() {
             let behind = partition.progress.lock().behind(worker);
-            if let (Some(from), true) = (behind, buffer.is_half_empty()) {
+            let is_starved = partition
+                .progress
+                .is_below(self.shared, 2 * partition.siblings);
+            if let (Some(from), true) = (behind, buffer.is_half_empty() || is_starved) {
                 match self.fetch(&partition.of, from).await? {
                     Fetched::Records(fetch) => {
                         moved |= self.catch_up(partition, worker, fetch);
@@ -447,7 +457,7 @@ impl Fetcher {
             let worker = worker_of(record, self.buffers.len());
             let buffer = &self.buffers[worker];
             let behind = progress.behind(worker).is_some();
-            let start = !behind && buffer.fits(record);
+            let start = !behind && self.fits(partition, buffer, record);
             let holds_up =
                 || !buffer.is_stalled() && !self.buffers.iter().any(BufferSender::is_idle);
             let wait = !start && !behind && holds_up();
@@ -476,7 +486,9 @@ impl Fetcher {
         let before = progress.behind(worker);
         while let Some(record) = fetch.front() {
             let own = worker_of(record, self.buffers.len()) == worker;
-            if record.offset >= progress.position() || (own && !buffer.fits(record)) {
+            if record.offset >= progress.position()
+                || (own && !self.fits(partition, buffer, record))
+            {
                 break;
             }
             let Some((covered, record)) = fetch.pop() else {
@@ -491,6 +503,10 @@ impl Fetcher {
         }
         progress.pass_late(worker, fetch.gap());
         progress.behind(worker) != before
+    }
+
+    fn fits(&self, partition: &Partition, buffer: &BufferSender, record: &Record) -> bool {
+        buffer.fits(record) || partition.progress.is_below(self.shared, partition.siblings)
     }
 
     fn item(&self, partition: &Partition, mut record: Record) -> Item {
@@ -580,6 +596,7 @@ impl Partition {
             handler,
             progress: SharedProgress::new(Progress::new(start)),
             held: Fetch::none(start),
+            siblings: 1,
             has_fetched: false,
             retry_at: None,
             failures: Failures::default(),

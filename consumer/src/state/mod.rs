@@ -1,6 +1,9 @@
 //! What all tasks of a consumer share, and how they report a failure.
 
+mod calls;
+pub(crate) mod delays;
 pub(crate) mod outages;
+pub(crate) mod pool;
 
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,7 +15,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::backoff::jitter_rng;
 use crate::error::ConsumerError;
-use crate::handler::{DeadRecord, Postponement, guarded};
+use crate::handler::{DeadRecord, guarded};
 use crate::identity::record_id;
 use crate::jobs::Process;
 use crate::limits;
@@ -36,6 +39,8 @@ pub(crate) struct State<I: Inbox> {
     pub(crate) acks: Arc<Acks>,
     pub(crate) pacer: Option<SharedPacer>,
     pub(crate) process: Process,
+    pub(crate) pool: pool::Pool<I::Tx>,
+    pub(crate) delay_warnings: delays::DelayWarnings,
     /// Records that were applied, skipped, deferred or dead-lettered.
     pub(crate) finished: AtomicU64,
     pub(crate) metrics: Arc<Metrics>,
@@ -97,24 +102,6 @@ impl<I: Inbox> State<I> {
         );
     }
 
-    pub(crate) fn postponed(&self, records: usize, postponement: Postponement, error: &str) {
-        self.metrics.postponed.increment(records as u64);
-        match postponement {
-            Postponement::Unavailable => self.process.unavailable.warn(error),
-            Postponement::RetryAfter(delay) => {
-                let consumer = self.consumer();
-                tracing::debug!(
-                    target: LOGGER,
-                    consumer,
-                    records,
-                    ?delay,
-                    error,
-                    "the handler asked for a delay"
-                );
-            }
-        }
-    }
-
     /// Reports a dead letter that is committed, and calls the callback.
     pub(crate) async fn report_dead_letter(&self, dead: &DeadRecord) {
         self.metrics.dead.increment(1);
@@ -173,7 +160,7 @@ fn place(record: &Record) -> String {
 
 /// Escapes control characters. A handler's error can quote a payload, which must not forge a line
 /// of the log output.
-fn one_line(text: &str) -> String {
+pub(crate) fn one_line(text: &str) -> String {
     let mut line = String::with_capacity(text.len());
     for c in text.chars() {
         match c.is_control() || matches!(c, '\u{2028}' | '\u{2029}') {

@@ -40,6 +40,14 @@ impl<I: Inbox> Outages<I> {
 
     /// Backs off from a `part` that is unavailable.
     pub(crate) async fn wait(&mut self, part: &'static str, error: String) -> Result<(), End> {
+        let pause = self.failed(part, error);
+        self.pause(pause).await
+    }
+
+    /// Records that `part` is unavailable. Returns the pause before the next try.
+    pub(crate) fn failed(&mut self, part: &'static str, error: String) -> Duration {
+        // sqlx and r2d2 have these words for a wait for the pool.
+        let is_pool = part == INBOX && error.contains("timed out") && self.state.report_full_pool();
         let consumer = self.state.consumer();
         let outages = self.failures.entry(part).or_default();
         *outages = outages.saturating_add(1);
@@ -53,7 +61,7 @@ impl<I: Inbox> Outages<I> {
         }
         if outages == 2 {
             // A handler's outage has a warning of its own.
-            if part == INBOX {
+            if part == INBOX && !is_pool {
                 tracing::error!(
                     target: LOGGER,
                     consumer, error, "{part} is unavailable; waiting for it"
@@ -64,7 +72,11 @@ impl<I: Inbox> Outages<I> {
         } else {
             tracing::debug!(target: LOGGER, consumer, error, outages, "{part} is unavailable");
         }
-        self.pause(outage_pause(outages)).await
+        outage_pause(outages)
+    }
+
+    pub(crate) fn is_failing(&self, part: &'static str) -> bool {
+        self.failures.contains_key(part)
     }
 
     pub(crate) fn end_all(&mut self) {

@@ -344,3 +344,21 @@ async fn retry_after_waits_that_long_in_memory_and_uses_no_attempt() {
     assert_eq!(started.elapsed().as_secs(), 200);
     run.stop().await.expect("clean");
 }
+
+#[tokio::test(start_paused = true)]
+async fn unknown_type_waits_while_it_is_young_unless_the_policy_is_dead_letter() {
+    let world = World::default();
+    let mut old = record("orders", "k", "old");
+    old.timestamp -= chrono::TimeDelta::hours(1);
+    world.source.append(old);
+    world.append("k", "young");
+    let consumer = || world.consumer().handlers("orders", crate::Handlers::new());
+    let attempts = || Vec::from_iter(world.inbox.dead().iter().map(|dead| dead.attempts));
+    let run = Run::start(consumer());
+    sleep(Duration::from_secs(60)).await;
+    run.stop().await.expect("clean");
+    assert_eq!(attempts(), [3]);
+    let _run = Run::start(consumer().on_unknown_type(crate::UnknownTypePolicy::DeadLetter));
+    world.settled().await;
+    assert_eq!(attempts(), [3, 1]);
+}

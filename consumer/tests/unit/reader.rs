@@ -54,7 +54,7 @@ struct Fixture {
 }
 
 impl Fixture {
-    fn new(buffer_records: usize) -> Self {
+    fn new(buffer_records: usize, shared: usize) -> Self {
         let room = Arc::new(Notify::new());
         let (senders, buffers) = (0..WORKERS)
             .map(|_| buffer(buffer_records, room.clone()))
@@ -66,6 +66,7 @@ impl Fixture {
             patterns: vec!["*".parse().expect("a pattern")],
             id_header: None,
             buffers: senders,
+            shared,
             metrics: Arc::new(Metrics::new("test")),
             notices: Notices::new("test", Vec::new()).0,
             status: watch::Sender::default(),
@@ -142,14 +143,31 @@ impl Fixture {
     }
 }
 
+#[tokio::test]
+async fn partition_gets_its_share_of_a_buffer_that_another_has_filled() {
+    let mut fixture = Fixture::new(4, 4);
+    for (number, expected) in [(0, 4), (1, 2)] {
+        let mut record = record("orders", "k", "");
+        record.partition.partition = number;
+        for _ in 0..9 {
+            fixture.source.append(record.clone());
+        }
+        let mut partition = Partition::new(record.partition, 0, 0);
+        partition.siblings = 2;
+        fixture.fetcher.read(&mut partition).await;
+        assert_eq!(partition.progress.lock().position(), expected);
+    }
+}
+
 proptest! {
     #[test]
     fn each_worker_gets_each_of_its_records_once_and_in_order(
-        buffer_records in 1usize..6, steps in prop::collection::vec(step(), 0..150)
+        buffer_records in 1usize..6, shared in 0usize..8,
+        steps in prop::collection::vec(step(), 0..150)
     ) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
         runtime.block_on(async {
-            let mut fixture = Fixture::new(buffer_records);
+            let mut fixture = Fixture::new(buffer_records, shared);
             for step in steps {
                 fixture.take(step).await;
                 fixture.check_next();

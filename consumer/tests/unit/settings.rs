@@ -59,3 +59,15 @@ async fn consumer_without_a_broker_needs_an_inbox_with_a_queue() {
     let text = refused(consumer.on("orders", |_, _| async { Ok(()) })).await;
     assert!(text.contains("PostgreSQL or MySQL"), "{text}");
 }
+
+#[tokio::test]
+async fn handler_without_a_transaction_needs_the_contract_and_a_consumer_of_its_own() {
+    let world = World::default();
+    for (consumer, cause) in [
+        (world.consumer(), "PostgreSQL or MySQL"),
+        (world.storing(|_| Ok(())), "with and without"),
+    ] {
+        let text = refused(consumer.on_without_transaction("mail", |_, _| async { Ok(()) })).await;
+        assert!(text.contains(cause), "{text}");
+    }
+}

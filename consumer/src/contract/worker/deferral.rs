@@ -1,15 +1,17 @@
 //! Hands jobs that were not applied over to the database.
 
-use std::collections::VecDeque;
+use std::collections::HashSet;
+use std::ops::Range;
 use std::time::Duration;
 
 use outbox_core::{Deferral, DeferralOutcome, Inbox};
+use tokio::time::Instant;
 
 use super::Worker;
 use crate::backoff::outage_pause;
-use crate::contract::attempt::identify;
+use crate::contract::claim::identify;
 use crate::handler::{DeadRecord, Postponement};
-use crate::jobs::job::{Failure, Job};
+use crate::jobs::job::{Job, Reason};
 use crate::settings::DeadPolicy;
 use crate::state::End;
 use crate::state::outages::INBOX;
@@ -21,94 +23,150 @@ const LOGGER: &str = "outbox_consumer::contract::runner::deferring";
 /// The longest pause while `inbox_defer` has too many messages that are retrying.
 const FULL_PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// How long a message without a handler waits for a process that has one.
-const UNHANDLED_WAIT: Duration = Duration::from_secs(10);
+/// How long a broker's job waits in memory for its key to leave the queue, and its pauses.
+const DRAINING_MAX: Duration = Duration::from_secs(5);
+const DRAINING_PAUSE_MIN: Duration = Duration::from_millis(10);
+const DRAINING_PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// Why a job is handed over. The last two need `inbox_requeue`, and use no attempt.
-#[derive(Clone, Copy)]
-pub(super) enum Reason<'a> {
-    /// It has not run.
-    Turn,
-    Failed(&'a Failure),
-    /// Its handler asked for it.
-    Postponed(&'a Failure, Postponement),
-    /// It waits this long, although it has not failed by itself.
-    Delayed(&'a Failure, Duration),
-}
+/// The most jobs that move to the queue in one transaction, which locks their lane.
+const MOVED_MAX: usize = 32;
 
 impl<I: Inbox> Worker<I> {
-    /// Beside a broker, the message was meant for a handler that another process may have.
-    /// Otherwise it is like an event type without a handler.
-    pub(super) async fn unhandled(&mut self, jobs: &mut VecDeque<Job>) -> Result<(), End> {
-        let failure = Failure::permanent(format!(
-            "no handler for topic {:?}. Hint: add a handler, or remove the topic from the \
-             destination",
-            jobs[0].record.partition.topic
-        ));
-        let reason = match self.state.has_broker {
-            true => Reason::Delayed(&failure, UNHANDLED_WAIT),
-            false => Reason::Failed(&failure),
-        };
-        self.defer(jobs, 0, reason).await
+    pub(super) fn defer(&mut self, indexes: &[usize], reason: &Reason) {
+        for &at in indexes {
+            self.jobs[at].deferral = Some(reason.clone());
+        }
     }
 
-    /// `indexes` must be ascending.
-    pub(super) async fn defer_all(
-        &mut self,
-        jobs: &mut VecDeque<Job>,
-        indexes: &[usize],
-        reason: Reason<'_>,
-    ) -> Result<(), End> {
-        // Each removal moves the later jobs forward.
-        for (removed, at) in indexes.iter().enumerate() {
-            self.defer(jobs, at - removed, reason).await?;
+    /// Acts on a broker's jobs whose keys have messages in the queue. If each followed them there,
+    /// a busy key would never return to the broker. So they wait while that lane is draining.
+    pub(super) async fn follow_queue(&mut self, indexes: &[usize]) {
+        self.begun = None;
+        let (state, mut firsts) = (self.state.clone(), indexes.to_vec());
+        firsts.dedup_by_key(|at| self.jobs[*at].lane);
+        let references: String = firsts.iter().map(|at| &*self.jobs[*at].reference).collect();
+        let draining = state.draining(&references).await;
+        for (n, at) in firsts.into_iter().enumerate() {
+            let (lane, first) = (self.jobs[at].lane, &mut self.jobs[at]);
+            let waited = first
+                .draining_since
+                .get_or_insert_with(Instant::now)
+                .elapsed();
+            if draining.get(n) == Some(&true) && waited < DRAINING_MAX {
+                first.pause(waited.clamp(DRAINING_PAUSE_MIN, DRAINING_PAUSE_MAX));
+                state.process.wakeups.add(Duration::ZERO);
+                continue;
+            }
+            for job in self.jobs[at..]
+                .iter_mut()
+                .take_while(|job| job.lane == lane)
+            {
+                job.deferral.get_or_insert(Reason::Turn);
+            }
+            let most = state.settings.max_pending;
+            self.jobs
+                .extend(state.process.scheduler.defer_followers(lane, most));
+        }
+    }
+
+    /// Stores each deferral that no other job of its lane precedes, however long that takes.
+    pub(super) async fn store_deferrals(&mut self) -> Result<(), End> {
+        let (mut at, mut staying) = (0, HashSet::new());
+        while let Some(job) = self.jobs.get(at) {
+            let lane = job.lane;
+            let Some(reason) = job.deferral.clone().filter(|_| !staying.contains(&lane)) else {
+                staying.insert(lane);
+                at += 1;
+                continue;
+            };
+            let retry = match &reason {
+                Reason::Turn => None,
+                Reason::Failed(failure) => self.backoff(at, failure),
+                Reason::Postponed(_, postponement) => postponement.delay(),
+                Reason::Delayed(_, delay) => Some(*delay),
+            };
+            let moves = |job: &&Job| {
+                job.lane == lane && !lane.deferred && matches!(job.deferral, Some(Reason::Turn))
+            };
+            let most = if self.state.process.has_queue() {
+                MOVED_MAX
+            } else {
+                1
+            };
+            let count = self.jobs[at..].iter().take(most).take_while(moves).count();
+            let outcomes = loop {
+                match self.store(at..at + count.max(1), &reason, retry).await {
+                    Ok(outcomes) => break outcomes,
+                    Err(error) => self.outages.wait(INBOX, error).await?,
+                }
+            };
+            self.outages.end(INBOX);
+            for outcome in outcomes {
+                if outcome == DeferralOutcome::Full {
+                    self.wait_for_room(at);
+                    staying.insert(lane);
+                    break;
+                }
+                self.stored(at, outcome, &reason, retry).await?;
+            }
         }
         Ok(())
     }
 
-    /// Hands one job over to the database, however long that takes, and removes it.
-    pub(super) async fn defer(
+    async fn store(
         &mut self,
-        jobs: &mut VecDeque<Job>,
-        at: usize,
-        reason: Reason<'_>,
-    ) -> Result<(), End> {
+        jobs: Range<usize>,
+        reason: &Reason,
+        retry: Option<Duration>,
+    ) -> Result<Vec<DeferralOutcome>, String> {
         // Its connection may be the pool's last.
         self.begun = None;
-        let (state, job) = (self.state.clone(), &mut jobs[at]);
-        while let Err(error) = identify(&state, job).await {
-            self.outages.wait(INBOX, error).await?;
-        }
-        let (failure, retry, uses_attempt) = match reason {
-            Reason::Turn => (None, None, true),
-            Reason::Failed(failure) => (Some(failure), self.backoff(job, failure), true),
-            Reason::Postponed(failure, postponement) => {
-                (Some(failure), postponement.delay(), false)
-            }
-            Reason::Delayed(failure, delay) => (Some(failure), Some(delay), false),
+        let (state, jobs, failure) = (&*self.state, &mut self.jobs[jobs], reason.failure());
+        identify(state, jobs).await?;
+        let envelopes: Vec<_> = jobs.iter().map(Job::envelope).collect();
+        let deferrals: Vec<_> = std::iter::zip(&*jobs, &envelopes)
+            .map(|(job, envelope)| Deferral {
+                consumer: state.consumer(),
+                reference: &job.reference,
+                record: &job.record,
+                envelope,
+                attempts: job.attempts(),
+                error: failure.map(|failure| failure.error.as_str()),
+                retry,
+                ticket: failure.and_then(|failure| failure.ticket.as_deref()),
+                max_attempts: state.settings.retry.max_attempts.unwrap_or(u32::MAX),
+                max_pending: u32::try_from(state.settings.max_pending).unwrap_or(u32::MAX),
+                block_key: state.settings.block_key,
+            })
+            .collect();
+        let uses_attempt = matches!(reason, Reason::Turn | Reason::Failed(_));
+        let (contract, _permit) = (state.contract(), state.pool.permit().await);
+        let storing = match deferrals[..] {
+            [only] if state.process.has_queue() => contract.requeue(only, uses_attempt),
+            [only] => contract.defer(only),
+            _ => return with_timeout("defer", contract.requeue_lane(&deferrals)).await,
         };
-        let deferral = Deferral {
-            consumer: state.consumer(),
-            reference: &job.reference,
-            record: &job.record,
-            envelope: &job.envelope(),
-            attempts: job.attempts(),
-            error: failure.map(|failure| failure.error.as_str()),
-            retry,
-            ticket: failure.and_then(|failure| failure.ticket.as_deref()),
-            max_attempts: state.settings.retry.max_attempts.unwrap_or(u32::MAX),
-            max_pending: u32::try_from(state.settings.max_pending).unwrap_or(u32::MAX),
-            block_key: state.settings.block_key,
-        };
-        let outcome = self.store(deferral, uses_attempt).await?;
+        Ok(vec![with_timeout("defer", storing).await?])
+    }
+
+    /// Removes a job that the database has taken over.
+    async fn stored(
+        &mut self,
+        at: usize,
+        outcome: DeferralOutcome,
+        reason: &Reason,
+        retry: Option<Duration>,
+    ) -> Result<(), End> {
+        let (state, job) = (self.state.clone(), self.jobs.remove(at));
         let (id, record, attempt) = (job.id, job.record.clone(), job.attempt());
-        if self.buffer.is_none() && outcome == DeferralOutcome::Waiting {
-            self.waiting.insert(job.lane().to_owned());
+        // Without a transaction, no claim would stop the followers of a key that is blocked.
+        if job.lane.deferred && (outcome == DeferralOutcome::Waiting || self.completer.is_some()) {
+            self.drop_followers(job.lane);
         }
-        self.finish(jobs, at);
-        match (outcome, failure.zip(retry)) {
-            (DeferralOutcome::Dead { attempts, error }, _) => {
-                self.has_progressed = true;
+        self.finish(job);
+        self.advanced |= outcome != DeferralOutcome::Waiting;
+        match (outcome, reason, retry) {
+            (DeferralOutcome::Dead { attempts, error }, ..) => {
                 let dead = DeadRecord {
                     id,
                     record,
@@ -120,51 +178,29 @@ impl<I: Inbox> Worker<I> {
                     return Err(state.stop_at(&dead.record, attempts, &dead.error));
                 }
             }
-            (DeferralOutcome::Waiting, Some((failure, delay))) => {
-                if uses_attempt {
+            (DeferralOutcome::Done, ..) => state.metrics.duplicates.increment(1),
+            // A process that knows the type should fetch it first.
+            (_, Reason::Postponed(_, Postponement::UnknownType(_)), _) | (.., None) => {}
+            (_, reason, Some(delay)) => {
+                if let Reason::Failed(failure) = reason {
                     state.retrying(&record, attempt, delay, &failure.error);
                 }
                 state.process.wakeups.add(delay);
             }
-            (DeferralOutcome::Done, _) => state.metrics.duplicates.increment(1),
-            _ => {}
         }
         Ok(())
     }
 
-    async fn store(
-        &mut self,
-        deferral: Deferral<'_>,
-        uses_attempt: bool,
-    ) -> Result<DeferralOutcome, End> {
-        let (state, mut rejections) = (self.state.clone(), 0_u32);
-        loop {
-            let storing = match state.process.has_queue() {
-                true => state.contract().requeue(deferral, uses_attempt),
-                false => state.contract().defer(deferral),
-            };
-            let outcome = match with_timeout("defer", storing).await {
-                Ok(outcome) => outcome,
-                Err(error) => {
-                    self.outages.wait(INBOX, error).await?;
-                    continue;
-                }
-            };
-            self.outages.end(INBOX);
-            if outcome != DeferralOutcome::Full {
-                return Ok(outcome);
-            }
-            rejections = rejections.saturating_add(1);
-            if rejections == 1 {
-                tracing::warn!(
-                    target: LOGGER,
-                    consumer = deferral.consumer,
-                    max_pending = deferral.max_pending,
-                    "too many messages are retrying; a worker waits until one has an outcome"
-                );
-            }
-            self.stall(outage_pause(rejections).min(FULL_PAUSE_MAX))
-                .await?;
+    fn wait_for_room(&mut self, at: usize) {
+        let job = &mut self.jobs[at];
+        job.pause(outage_pause(job.pauses.saturating_add(1)).min(FULL_PAUSE_MAX));
+        if self.state.process.full_warning.allows() {
+            tracing::warn!(
+                target: LOGGER,
+                consumer = self.state.consumer(),
+                max_pending = self.state.settings.max_pending,
+                "too many messages are retrying; further ones wait in memory"
+            );
         }
     }
 }

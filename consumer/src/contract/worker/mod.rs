@@ -1,83 +1,94 @@
-//! Gives each of a sequence of jobs an outcome: applied, skipped, deferred or dead-lettered.
+//! Takes turns at the scheduler's lanes, and acts on the verdicts of each attempt.
+//!
+//! - `failure`: splits, postpones or retries after a failed attempt.
+//! - `deferral`: hands the jobs that were not applied over to the database.
 
 mod deferral;
+mod failure;
 
-use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use chrono::Utc;
 use outbox_core::Inbox;
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::attempt::{Attempt, Begun, Failed, Slot, attempt};
+use super::attempt::{self, Attempt, Begun};
+use super::claim::{Claim, is_recorded};
+use super::completer::Completer;
+use super::delivery;
 use super::verdict::Verdict;
-use crate::backoff::outage_pause;
-use crate::handler::Postponement;
-use crate::jobs::job::{Failure, Job, Origin};
-use crate::monitoring::unavailable::DEPENDENCY;
+use crate::jobs::job::{Job, LaneId, Origin, Reason};
 use crate::reader::buffer::BufferReceiver;
-use crate::settings::DeadPolicy;
 use crate::state::outages::{INBOX, Outages};
 use crate::state::{End, State};
-use deferral::Reason;
 
 /// Users filter log output by this name, so it does not follow the module's path.
 const LOGGER: &str = "outbox_consumer::contract::runner";
 
-/// The longest wait in memory. A later instant could overflow.
-const WAIT_MAX: Duration = Duration::from_secs(365 * 86_400);
+/// How long a job waits for the renewal of its lease.
+const LEASE_PAUSE: Duration = Duration::from_millis(100);
 
-/// Applies what comes from the broker through `buffer` until `stop`.
-pub(crate) async fn work<I: Inbox>(
-    state: Arc<State<I>>,
-    buffer: BufferReceiver,
-    stop: CancellationToken,
-) -> End {
-    let mut worker = Worker::new(state.clone(), stop.clone());
-    worker.buffer = Some(buffer);
-    while let Some(buffer) = &mut worker.buffer {
-        let items = stop.run_until_cancelled(buffer.next(state.settings.batch));
-        let Some(items) = items.await.filter(|items| !items.is_empty()) else {
-            break;
-        };
-        let job = |item| Job::delivered(state.consumer(), item);
-        if let Err(end) = worker.run(items.into_iter().map(job).collect()).await {
-            return end;
-        }
+/// Passes what comes from the broker through `buffer` to the scheduler.
+pub(crate) async fn feed<I: Inbox>(state: Arc<State<I>>, mut buffer: BufferReceiver) {
+    while let Some(items) = buffer.next_held().await {
+        let job = |(item, hold)| Job::delivered(state.consumer(), item, hold);
+        state
+            .process
+            .scheduler
+            .add(items.into_iter().map(job).collect());
     }
-    End::Stop
 }
 
-/// Applies the messages of the inbox's queue until `stop`. There are as many of these workers as
-/// of the broker's, so neither kind starves the other of slots.
-pub(crate) async fn work_on_lanes<I: Inbox>(state: Arc<State<I>>, stop: CancellationToken) -> End {
-    let mut worker = Worker::new(state.clone(), stop.clone());
+/// Applies jobs until `stop`. Handlers without a transaction have a `completer`.
+pub(crate) async fn work<I: Inbox>(
+    state: Arc<State<I>>,
+    completer: Option<Completer>,
+    stop: CancellationToken,
+) -> End {
+    let mut worker = Worker {
+        size: first_size(&state),
+        outages: Outages::new(state.clone(), stop.clone()),
+        state: state.clone(),
+        stop: stop.clone(),
+        completer,
+        jobs: Vec::new(),
+        begun: None,
+        advanced: false,
+    };
     let scheduler = &state.process.scheduler;
     while !stop.is_cancelled() {
         let Some((turn, jobs)) = scheduler.take(worker.size, |a, b| joins(&state, a, b)) else {
-            worker.begun = None;
-            stop.run_until_cancelled(scheduler.wait()).await;
+            stop.run_until_cancelled(worker.idle()).await;
             continue;
         };
-        if let Err(end) = worker.run(jobs).await {
-            return end;
+        (worker.jobs, worker.advanced) = (jobs, false);
+        if let Err(failed @ End::Failed(_)) = worker.run().await {
+            // It keeps its lanes, so that no other worker runs them.
+            return failed;
         }
-        scheduler.end_turn(turn, std::mem::take(&mut worker.has_progressed));
+        scheduler.end_turn(turn, std::mem::take(&mut worker.jobs), worker.advanced);
+        // A turn may have nothing to await.
+        tokio::task::consume_budget().await;
     }
     End::Stop
 }
 
-/// Returns whether `job` may be in the transaction of `first`.
+/// A handler of single records that always fails, or commits, never gets a batch.
+fn first_size<I: Inbox>(state: &State<I>) -> usize {
+    match state.applier.shares && !state.applier.takes_batches() {
+        true => 1,
+        false => state.settings.batch,
+    }
+}
+
+/// Returns whether `job` may be in the attempt of `first`.
 fn joins<I: Inbox>(state: &State<I>, first: &Job, job: &Job) -> bool {
     let fits = |job: &Job| match job.origin {
-        Origin::Broker(_) => !job.nears_delivery_limit(),
-        Origin::Deferred { attempts, alone } => {
-            attempts == 0 && !alone && job.failures == 0 && state.process.has_queue()
-        }
-        Origin::Unreadable { .. } | Origin::Unhandled { .. } => false,
+        _ if job.deferral.is_some() || job.failures > 0 => false,
+        Origin::Broker { .. } => true,
+        Origin::Deferred { attempts, .. } => attempts == 0 && state.process.has_queue(),
+        Origin::Unhandled { .. } => false,
     };
     state.applier.may_share(first.handler, job.handler) && fits(first) && fits(job)
 }
@@ -85,314 +96,186 @@ fn joins<I: Inbox>(state: &State<I>, first: &Job, job: &Job) -> bool {
 struct Worker<I: Inbox> {
     state: Arc<State<I>>,
     stop: CancellationToken,
-    /// Where its jobs come from, unless they come from the lanes.
-    buffer: Option<BufferReceiver>,
-    /// Jobs in the next transaction: one after a failure, and twice as many after a success.
+    completer: Option<Completer>,
+    /// The jobs of its turn that have no outcome yet. They return to the scheduler afterwards.
+    jobs: Vec<Job>,
+    /// The most jobs of its next turn. It doubles after each success.
     size: usize,
     begun: Option<Begun<I::Tx>>,
     outages: Outages<I>,
-    /// Lanes whose remaining jobs must wait in the database, because an earlier one does.
-    waiting: HashSet<String>,
-    /// Whether a job was applied or dead-lettered.
-    has_progressed: bool,
+    /// A job of this turn was applied or dead-lettered.
+    advanced: bool,
 }
 
 impl<I: Inbox> Worker<I> {
-    fn new(state: Arc<State<I>>, stop: CancellationToken) -> Self {
-        Self {
-            // A handler of single records that always fails, or commits, never gets a batch.
-            size: match state.applier.shares && !state.applier.takes_batches() {
-                true => 1,
-                false => state.settings.batch,
-            },
-            outages: Outages::new(state.clone(), stop.clone()),
-            state,
-            stop,
-            buffer: None,
-            begun: None,
-            waiting: HashSet::new(),
-            has_progressed: false,
+    async fn idle(&mut self) {
+        self.begun = None;
+        // It may never get another job whose success would end its outage.
+        if self.outages.is_failing(INBOX) {
+            match self.probe().await {
+                Ok(()) => self.outages.end(INBOX),
+                Err(error) => drop(self.outages.wait(INBOX, error).await),
+            }
+        } else {
+            self.state.process.scheduler.wait().await;
         }
     }
 
-    /// Works through `jobs` in order.
-    async fn run(&mut self, mut jobs: VecDeque<Job>) -> Result<(), End> {
-        while let Some(first) = jobs.front() {
-            if self.stop.is_cancelled() {
-                return Err(End::Stop);
-            }
-            match &first.origin {
-                Origin::Unreadable { error, .. } => {
-                    let failure = Failure::permanent(error.clone());
-                    self.defer(&mut jobs, 0, Reason::Failed(&failure)).await?;
-                }
-                Origin::Unhandled { .. } => self.unhandled(&mut jobs).await?,
-                _ if first.nears_delivery_limit() => self.defer(&mut jobs, 0, Reason::Turn).await?,
-                _ => self.step(&mut jobs).await?,
-            }
-            if !self.waiting.is_empty() {
-                jobs.retain(|job| !self.waiting.contains(job.lane()));
-                for lane in self.waiting.drain() {
-                    self.state.process.scheduler.drop_followers(&lane);
-                }
-            }
-        }
-        Ok(())
+    async fn probe(&mut self) -> Result<(), String> {
+        let _permit = self.state.pool.permit().await;
+        self.state.probe().await
     }
 
-    /// Makes one attempt at the first jobs, and removes those that then have an outcome.
-    async fn step(&mut self, jobs: &mut VecDeque<Job>) -> Result<(), End> {
-        let state = self.state.clone();
-        let others = jobs.iter().take(self.size).skip(1);
-        let mut size = 1 + others
-            .take_while(|job| joins(&state, &jobs[0], job))
-            .count();
-        if let Some(pacer) = &state.pacer {
-            let wait;
-            (size, wait) = pacer.turn(size);
-            self.outages.pause(wait).await?;
-        }
-        let is_followed = size < jobs.len()
-            || match &self.buffer {
-                Some(buffer) => buffer.has_more(),
-                None => state.process.scheduler.has_ready(),
+    /// Makes one attempt, which it repeats during an outage.
+    async fn run(&mut self) -> Result<(), End> {
+        loop {
+            self.jobs.retain(|job| !job.is_revoked());
+            let Some(first) = self.jobs.first().filter(|job| job.deferral.is_none()) else {
+                break;
             };
-        let alone = jobs[0].runs_alone();
-        let more = is_followed && !alone && state.pacer.is_none();
-        let slot = match self.begun.take().filter(|_| !alone) {
-            Some(begun) => Slot::Begun(begun),
-            None => {
-                let slot = state.process.slot(alone);
-                Slot::Free(self.stop.run_until_cancelled(slot).await.ok_or(End::Stop)?)
+            if matches!(first.origin, Origin::Unhandled { .. }) {
+                self.unhandled();
+                break;
             }
+            let size = self.pace().await?;
+            let outage = match self.attempt(size).await {
+                Attempt::Committed(verdicts, next) => {
+                    self.begun = next;
+                    self.committed(&verdicts);
+                    self.settle(&verdicts, true).await;
+                    None
+                }
+                Attempt::Skipped(verdicts) => {
+                    self.settle(&verdicts, false).await;
+                    None
+                }
+                Attempt::Cancelled => {
+                    self.jobs[0].pause(LEASE_PAUSE);
+                    None
+                }
+                Attempt::Suspected => None,
+                Attempt::NotStarted(error) => Some(error),
+                Attempt::Failed(failed) => self.failed(size, failed).await?,
+            };
+            match outage {
+                Some(error) => self.outages.wait(INBOX, error).await?,
+                None => break,
+            }
+        }
+        self.store_deferrals().await
+    }
+
+    /// Waits for the rate limit. Returns how many jobs may run.
+    async fn pace(&mut self) -> Result<usize, End> {
+        let Some(pacer) = &self.state.pacer else {
+            return Ok(self.jobs.len());
         };
-        match attempt(&state, &mut jobs.make_contiguous()[..size], slot, more).await {
-            Attempt::Committed(verdicts, next) => {
-                self.begun = next;
-                self.outages.end_all();
-                self.committed(jobs, &verdicts).await
+        let (size, wait) = pacer.turn(self.jobs.len());
+        self.outages.pause(wait).await.map(|()| size)
+    }
+
+    async fn attempt(&mut self, size: usize) -> Attempt<I::Tx> {
+        let (state, jobs) = (&*self.state, &mut self.jobs[..size]);
+        let recorded = is_recorded(state, &jobs[0]);
+        // The preparation then needs a connection, and this one may be the pool's last.
+        let chains = !recorded && !jobs.iter().any(|job| job.positional);
+        let begun = self.begun.take().filter(|_| chains);
+        let claim = match Claim::prepare(state, jobs, recorded).await {
+            Ok(Some(_)) if self.stop.is_cancelled() => return Attempt::Cancelled,
+            Ok(Some(claim)) => claim,
+            Ok(None) => return Attempt::Suspected,
+            Err(error) => return Attempt::NotStarted(error),
+        };
+        match &self.completer {
+            Some(completer) => {
+                delivery::attempt(state, jobs, &claim, completer, &mut self.outages).await
             }
-            Attempt::NotStarted(error) => self.outages.wait(INBOX, error).await,
-            Attempt::Failed(failed) => self.failed(jobs, size, failed).await,
+            None => {
+                attempt::attempt(state, jobs, &claim, begun, chains && state.pacer.is_none()).await
+            }
         }
     }
 
-    async fn committed(
-        &mut self,
-        jobs: &mut VecDeque<Job>,
-        verdicts: &[Verdict],
-    ) -> Result<(), End> {
-        let state = self.state.clone();
-        let applied = jobs
-            .iter()
-            .zip(verdicts)
-            .filter(|(_, v)| **v == Verdict::Apply);
-        let applied = applied.map(|(job, _)| job);
+    fn committed(&mut self, verdicts: &[Verdict]) {
+        let (state, jobs) = (&self.state, self.jobs.iter().zip(verdicts));
+        let applied = jobs.filter_map(|(job, verdict)| (*verdict == Verdict::Apply).then_some(job));
         let oldest = applied.clone().map(|job| job.record.timestamp).min();
         state.metrics.committed(verdicts.len(), oldest);
-        let count = applied.clone().count();
-        state.metrics.applied.increment(count as u64);
+        state
+            .metrics
+            .applied
+            .increment(applied.clone().count() as u64);
         let ids = applied.map(|job| job.id);
         state.process.unavailable.applied(ids, &state.notices);
-        self.has_progressed |= count > 0;
-        if !verdicts.contains(&Verdict::Defer) {
-            self.size = (self.size * 2).min(state.settings.batch);
-        }
-        for &verdict in verdicts {
-            match (verdict, jobs[0].suspected_commit.take()) {
-                (Verdict::Apply, _) => self.finish(jobs, 0),
-                (Verdict::Defer, _) => self.defer(jobs, 0, Reason::Turn).await?,
-                (Verdict::DeadLettered, _) => {
-                    let (consumer, id) = (state.consumer(), jobs[0].id);
-                    tracing::info!(
-                        target: LOGGER,
-                        consumer, "skipping message {id}: it was dead-lettered"
-                    );
-                    self.skip(jobs);
-                }
-                // It may also just wait for its turn, so it must use no attempt.
-                (_, Some(failure)) if self.buffer.is_none() && state.process.has_queue() => {
-                    let reason = Reason::Delayed(&failure, Duration::ZERO);
-                    self.defer(jobs, 0, reason).await?;
-                }
-                (_, Some(failure)) => self.defer(jobs, 0, Reason::Failed(&failure)).await?,
-                (Verdict::Waiting, None) if self.buffer.is_none() => {
-                    let job = jobs.pop_front();
-                    self.waiting.extend(job.map(|job| job.lane().to_owned()));
-                }
-                (Verdict::Duplicate | Verdict::Waiting, None) => self.skip(jobs),
-            }
-        }
-        Ok(())
+        self.size = (self.size * 2).min(state.settings.batch);
     }
 
-    async fn failed(
-        &mut self,
-        jobs: &mut VecDeque<Job>,
-        size: usize,
-        failed: Failed,
-    ) -> Result<(), End> {
-        let (state, failure) = (self.state.clone(), Arc::new(failed.failure));
-        for &at in &failed.claimed {
-            jobs[at].suspected_commit = failure.ticket.is_some().then(|| failure.clone());
-        }
-        if failed.has_ended {
-            self.size = 1;
-            return self
-                .defer_all(jobs, &failed.claimed, Reason::Failed(&failure))
-                .await;
-        }
-        if let Err(error) = state.probe().await {
-            for &at in &failed.claimed {
-                let (consumer, id) = (state.consumer(), jobs[at].id);
-                tracing::warn!(
-                    target: LOGGER,
-                    consumer,
-                    error = failure.error,
-                    "message {id} used no attempt"
-                );
-            }
-            return self.outages.wait(INBOX, error).await;
-        }
-        // A later call is postponed after those before it have committed, to keep a key's order.
-        if let Some(postponement) = failed.postponement
-            && let Some(call) = failed.first_call
-        {
-            self.outages.end(INBOX);
-            let call = &failed.claimed[..call];
-            // Without `inbox_requeue`, checking a suspected commit uses an attempt. The next claim
-            // would do that whenever `inbox_due` has the row locked.
-            if failed.is_rolled_back && !state.process.has_queue() {
-                call.iter().for_each(|&at| jobs[at].suspected_commit = None);
-            }
-            return self.postpone(jobs, call, &failure, postponement).await;
-        }
-        self.outages.end_all();
-        if size > 1 {
-            state.metrics.batches_split.increment(1);
-        }
-        let Some(at) = failed.culprit else {
-            tracing::debug!(
-                target: LOGGER,
-                size, error = failure.error, "batch failed; splitting it"
-            );
-            self.size = failed.after.unwrap_or(size / 2).clamp(1, size - 1);
-            return Ok(());
-        };
-        self.size = 1;
-        match state.settings.on_dead {
-            DeadPolicy::Skip => self.defer(jobs, at, Reason::Failed(&failure)).await,
-            DeadPolicy::Stop => self.retry_in_memory(jobs, at, &failure).await,
-        }
-    }
-
-    /// Makes the jobs of one `call` wait without using an attempt.
-    async fn postpone(
-        &mut self,
-        jobs: &mut VecDeque<Job>,
-        call: &[usize],
-        failure: &Failure,
-        postponement: Postponement,
-    ) -> Result<(), End> {
-        let state = self.state.clone();
-        state.postponed(call.len(), postponement, &failure.error);
-        let stays_at_broker = self.buffer.is_some() && state.settings.on_dead == DeadPolicy::Stop;
-        let in_memory = stays_at_broker || !state.process.has_queue();
-        let has_room = state.process.scheduler.load().jobs < state.settings.max_pending;
-        let holds_worker = self.buffer.is_some() && in_memory && (stays_at_broker || !has_room);
-        let first = &mut jobs[call[0]];
-        if postponement == Postponement::Unavailable {
-            if holds_worker {
-                return self.outages.wait(DEPENDENCY, failure.error.clone()).await;
-            }
-            first.pauses = first.pauses.saturating_add(1);
-            let unavailable = &state.process.unavailable;
-            unavailable.failed(first.id, &failure.error, &state.notices);
-        }
-        if in_memory {
-            let delay = postponement.delay().unwrap_or(outage_pause(first.pauses));
-            return match self.buffer.is_some() && !holds_worker {
-                true => self.move_to_lanes(jobs, call, delay).await,
-                false => self.wait_in_memory(jobs, call[0], delay).await,
+    /// Acts on the verdicts of the first jobs. Unless they are `committed`, nothing was applied.
+    async fn settle(&mut self, verdicts: &[Verdict], committed: bool) {
+        self.outages.end(INBOX);
+        let (mut waiting, mut behind_queue) = (Vec::new(), Vec::new());
+        let mut jobs = std::mem::take(&mut self.jobs).into_iter();
+        for (verdict, mut job) in verdicts.iter().zip(jobs.by_ref()) {
+            let deferred = job.lane.deferred;
+            job.deferral = match (verdict, job.suspected_commit.take()) {
+                (Verdict::Apply, _) if !committed => None,
+                (Verdict::Defer, _) if !deferred => {
+                    behind_queue.push(self.jobs.len());
+                    None
+                }
+                (Verdict::Defer, _) => Some(Reason::Turn),
+                (Verdict::Duplicate | Verdict::Waiting, Some(failure)) => {
+                    // A queued one may also just wait for its turn, so it must use no attempt.
+                    Some(match deferred && self.state.process.has_queue() {
+                        true => Reason::Delayed(failure, Duration::ZERO),
+                        false => Reason::Failed(failure),
+                    })
+                }
+                // This deletes its row, which a rollback has kept.
+                (Verdict::Duplicate, None) if deferred && !committed => Some(Reason::Turn),
+                (Verdict::Waiting, None) if deferred => {
+                    waiting.push(job.lane);
+                    continue;
+                }
+                _ => {
+                    self.count(&job, *verdict);
+                    self.finish(job);
+                    continue;
+                }
             };
+            self.jobs.push(job);
         }
-        self.defer_all(jobs, call, Reason::Postponed(failure, postponement))
-            .await
-    }
-
-    /// [`DeadPolicy::Stop`] leaves the record where it is, so that the next run starts with it.
-    async fn retry_in_memory(
-        &mut self,
-        jobs: &mut VecDeque<Job>,
-        at: usize,
-        failure: &Failure,
-    ) -> Result<(), End> {
-        let job = &mut jobs[at];
-        let (attempts, delay) = (job.attempt(), self.backoff(job, failure));
-        let Some(delay) = delay else {
-            return Err(self.state.stop_at(&job.record, attempts, &failure.error));
-        };
-        job.failures += 1;
-        self.state
-            .retrying(&job.record, attempts, delay, &failure.error);
-        self.wait_in_memory(jobs, at, delay).await
-    }
-
-    /// Frees a broker's worker without `inbox_requeue`. `inbox_defer` stores the jobs as if they had
-    /// not run, which holds their keys, and their delay passes in memory.
-    async fn move_to_lanes(
-        &mut self,
-        jobs: &mut VecDeque<Job>,
-        call: &[usize],
-        delay: Duration,
-    ) -> Result<(), End> {
-        let not_before = Instant::now() + delay.min(WAIT_MAX);
-        for (removed, at) in call.iter().enumerate() {
-            let job = jobs[at - removed].deferred_until(not_before);
-            self.defer(jobs, at - removed, Reason::Turn).await?;
-            self.state.process.scheduler.add(VecDeque::from([job]));
+        self.jobs.extend(jobs);
+        waiting.dedup();
+        waiting
+            .into_iter()
+            .for_each(|lane| self.drop_followers(lane));
+        if !behind_queue.is_empty() {
+            self.follow_queue(&behind_queue).await;
         }
-        Ok(())
     }
 
-    /// A broker's job holds its worker meanwhile. Any other holds only its lane.
-    async fn wait_in_memory(
-        &mut self,
-        jobs: &mut VecDeque<Job>,
-        at: usize,
-        delay: Duration,
-    ) -> Result<(), End> {
-        if self.buffer.is_some() {
-            return self.stall(delay).await;
+    fn count(&mut self, job: &Job, verdict: Verdict) {
+        self.advanced = true;
+        if verdict == Verdict::DeadLettered {
+            let (consumer, id) = (self.state.consumer(), job.id);
+            tracing::info!(target: LOGGER, consumer, "skipping message {id}: it was dead-lettered");
         }
-        jobs[at].not_before = Some(Instant::now() + delay.min(WAIT_MAX));
-        self.state.process.scheduler.put_back(std::mem::take(jobs));
-        Ok(())
-    }
-
-    fn backoff(&self, job: &mut Job, failure: &Failure) -> Option<Duration> {
-        let since = *job.failing_since.get_or_insert_with(Utc::now);
-        let delay = self.state.backoff(job.attempt(), since);
-        delay.filter(|_| !failure.is_permanent)
-    }
-
-    /// Pauses, and lets the reader continue without this worker.
-    async fn stall(&mut self, time: Duration) -> Result<(), End> {
-        let _stalled = self.buffer.as_ref().map(BufferReceiver::stall);
-        self.outages.pause(time).await
-    }
-
-    fn skip(&self, jobs: &mut VecDeque<Job>) {
-        if jobs[0].attempts().is_none() {
+        if verdict != Verdict::Apply && !job.lane.deferred {
             self.state.metrics.duplicates.increment(1);
         }
-        self.finish(jobs, 0);
     }
 
-    /// Removes a job, and lets the reader acknowledge it.
-    fn finish(&self, jobs: &mut VecDeque<Job>, at: usize) {
-        let Some(job) = jobs.remove(at) else { return };
-        if let Origin::Broker(progress) = &job.origin {
+    /// Leaves the other jobs of a lane in the queue, because an earlier one waits there.
+    fn drop_followers(&mut self, lane: LaneId) {
+        self.jobs
+            .retain(|job| job.lane != lane || job.deferral.is_some());
+        self.state.process.scheduler.drop_followers(lane);
+    }
+
+    /// Lets the reader acknowledge a job.
+    fn finish(&self, job: Job) {
+        if let Origin::Broker { progress, .. } = &job.origin {
             self.state.acks.finish(progress, job.record.offset);
         }
         self.state.finished.fetch_add(1, Ordering::Relaxed);

@@ -1,0 +1,152 @@
+//! Decides what follows a failed attempt.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use chrono::Utc;
+use outbox_core::Inbox;
+
+use super::{LOGGER, Worker, first_size};
+use crate::backoff::outage_pause;
+use crate::contract::attempt::Failed;
+use crate::handler::Postponement;
+use crate::jobs::job::{Failure, Reason};
+use crate::settings::{DeadPolicy, UnknownTypePolicy};
+use crate::state::End;
+use crate::state::delays::unknown_type_wait;
+use crate::state::outages::INBOX;
+
+/// How long a message without a handler waits for a process that has one, beside a broker.
+const UNHANDLED_WAIT: Duration = Duration::from_secs(10);
+
+impl<I: Inbox> Worker<I> {
+    /// Acts on the failure of the first `size` jobs. Returns the error of an outage.
+    pub(super) async fn failed(
+        &mut self,
+        size: usize,
+        mut failed: Failed,
+    ) -> Result<Option<String>, End> {
+        let (claimed, call) = (&failed.claimed, &failed.claimed[failed.call.clone()]);
+        if failed.is_unknown_type && self.retries_unknown_types() {
+            failed.failure.is_permanent = false;
+            let wait = unknown_type_wait(&self.jobs[call[0]].record);
+            failed.postponement = wait.filter(|_| call.len() == 1);
+        }
+        let failure = Arc::new(failed.failure);
+        for &at in claimed {
+            self.jobs[at].suspected_commit = failure.ticket.is_some().then(|| failure.clone());
+        }
+        if failed.has_ended {
+            self.size = 1;
+            self.defer(claimed, &Reason::Failed(failure));
+            return Ok(None);
+        }
+        if let Err(outage) = self.probe().await {
+            for &at in claimed {
+                let (consumer, id, error) =
+                    (self.state.consumer(), self.jobs[at].id, &failure.error);
+                tracing::warn!(target: LOGGER, consumer, error, "message {id} used no attempt");
+            }
+            return Ok(Some(outage));
+        }
+        self.outages.end(INBOX);
+        // A later call counts only after those before it have committed, to keep a key's order.
+        let is_first = failed.call.start == 0;
+        if let Some(postponement) = failed.postponement.filter(|_| is_first) {
+            // Without `inbox_requeue`, checking a suspected commit uses an attempt. The next claim
+            // would do that whenever `inbox_due` has the row locked.
+            if failed.is_rolled_back && !self.state.process.has_queue() {
+                call.iter()
+                    .for_each(|&at| self.jobs[at].suspected_commit = None);
+            }
+            self.postpone(call, failure, postponement);
+            return Ok(None);
+        }
+        if size > 1 {
+            self.state.metrics.batches_split.increment(1);
+            let error = &failure.error;
+            tracing::debug!(target: LOGGER, size, error, "batch failed; splitting it");
+        }
+        match *call {
+            [culprit] if is_first => self.retry(culprit, failure)?,
+            _ => call
+                .iter()
+                .for_each(|&at| self.jobs[at].limit = call.len().div_ceil(2)),
+        }
+        Ok(None)
+    }
+
+    /// Beside a broker, the message was meant for a handler that another process may have.
+    /// Otherwise it is like an event type without a handler.
+    pub(super) fn unhandled(&mut self) {
+        let (record, retries) = (&self.jobs[0].record, self.retries_unknown_types());
+        let error = format!(
+            "no handler for topic {:?}. Hint: add a handler, or remove the topic from the \
+             destination",
+            record.partition.topic
+        );
+        let failure = Arc::new(Failure {
+            error,
+            is_permanent: !retries,
+            ticket: None,
+        });
+        match unknown_type_wait(record).filter(|_| retries) {
+            _ if self.state.has_broker => {
+                self.defer(&[0], &Reason::Delayed(failure, UNHANDLED_WAIT))
+            }
+            Some(wait) => self.postpone(&[0], failure, wait),
+            None => self.defer(&[0], &Reason::Failed(failure)),
+        }
+    }
+
+    fn retries_unknown_types(&self) -> bool {
+        self.state.settings.on_unknown_type == UnknownTypePolicy::Retry
+    }
+
+    /// Makes the jobs of one `call` wait without using an attempt.
+    fn postpone(&mut self, call: &[usize], failure: Arc<Failure>, postponement: Postponement) {
+        let state = self.state.clone();
+        let postponement = state.postponed(call.len(), postponement, &failure.error);
+        let first = &self.jobs[call[0]];
+        if postponement == Postponement::Unavailable {
+            let unavailable = &state.process.unavailable;
+            unavailable.failed(first.id, &failure.error, &state.notices);
+        }
+        let stays_at_broker = !first.lane.deferred && state.settings.on_dead == DeadPolicy::Stop;
+        if state.process.has_queue() && !stays_at_broker {
+            return self.defer(call, &Reason::Postponed(failure, postponement));
+        }
+        let backoff = outage_pause(first.pauses.saturating_add(1));
+        let mut lane = None;
+        for &at in call {
+            let job = &mut self.jobs[at];
+            if lane.replace(job.lane) != Some(job.lane) {
+                job.pause(postponement.delay().unwrap_or(backoff));
+            }
+        }
+    }
+
+    /// Uses an attempt. [`DeadPolicy::Stop`] leaves the record where it is, so that the next run
+    /// starts with it.
+    fn retry(&mut self, at: usize, failure: Arc<Failure>) -> Result<(), End> {
+        self.size = first_size(&self.state);
+        if self.state.settings.on_dead == DeadPolicy::Skip {
+            self.defer(&[at], &Reason::Failed(failure));
+            return Ok(());
+        }
+        let delay = self.backoff(at, &failure);
+        let (state, job) = (&self.state, &mut self.jobs[at]);
+        let delay =
+            delay.ok_or_else(|| state.stop_at(&job.record, job.attempt(), &failure.error))?;
+        state.retrying(&job.record, job.attempt(), delay, &failure.error);
+        job.failures += 1;
+        job.pause(delay);
+        Ok(())
+    }
+
+    pub(super) fn backoff(&mut self, at: usize, failure: &Failure) -> Option<Duration> {
+        let since = *self.jobs[at].failing_since.get_or_insert_with(Utc::now);
+        let delay = self.state.backoff(self.jobs[at].attempt(), since);
+        delay.filter(|_| !failure.is_permanent)
+    }
+}
