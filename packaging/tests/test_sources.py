@@ -18,7 +18,7 @@ def anchors(page):
 
 def documented_metrics():
     """The labels of each series in the metric tables, which other tests compare with the code."""
-    text = (DOCS / "reference/telemetry.md").read_text() + (DOCS / "guides/consumer.md").read_text()
+    text = (DOCS / "reference/telemetry.md").read_text() + (DOCS / "clients/rust.md").read_text()
     series = {}
     for name, kind, third in re.findall(r"^\| `(outbox_\w+)` \| (\w+) \| (.*?) \|", text, re.M):
         labels = {"consumer"} if name.startswith("outbox_consumer_") else set(third.split(", "))

@@ -153,3 +153,24 @@ async fn postponed_message_uses_no_attempt() -> Outcome {
     assert_eq!(*fake.tx(), [1, 1, 1, 2]);
     Ok(())
 }
+
+#[tokio::test]
+async fn closing_transaction_decides_the_result_of_its_handler() -> Outcome {
+    let contrary = |_: u32, delivery: commitsend::Delivery<Vec<u32>>| async move {
+        let closing = delivery.transaction(|mut tx| async move {
+            let attempt = tx.attempt();
+            tx.push(attempt);
+            (attempt > 1).then_some(()).ok_or("declined".into())
+        });
+        closing.await.map_or(Ok(()), |()| Err("too late".into()))
+    };
+    let mut fake = FakeOutbox::with(Vec::new());
+    fake.subscribe_without_transaction("orders", Handlers::new().on("placed", contrary));
+    fake.outbox()
+        .enqueue(NoDatabase, event("placed", 1))
+        .await?;
+    assert_fails(fake.drain().await, "declined");
+    assert_eq!(fake.drain().await?, 1);
+    assert_eq!(*fake.tx(), [1, 2]);
+    Ok(())
+}

@@ -1,10 +1,12 @@
 //! The code of `docs/clients/rust.md`. `clients/conformance/test_rust.py` compares the two.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use commitsend::testing::TestOutbox;
 use commitsend::{
-    Consumer, DatabaseInbox, HandlerError, HandlerTx, Handlers, Message, Outbox, Uuid,
+    Consumer, DatabaseInbox, Delivery, HandlerError, HandlerTx, Handlers, Message, Outbox, Record,
+    Uuid, record_id,
 };
 use diesel::Connection;
 use sqlx::PgPool;
@@ -86,6 +88,32 @@ async fn test_drains_in_its_transaction() -> Outcome {
     place_order(test.tx(), 42).await?;
     assert_eq!(test.enqueued().await?[0].event_type(), "order.placed");
     assert_eq!(test.drain_twice().await?, 1);
+    Ok(())
+}
+
+async fn charge_card(_order: i64, _idempotency_key: Uuid) -> std::io::Result<()> {
+    Ok(())
+}
+
+async fn charge(
+    order: OrderPlaced,
+    record: Arc<Record>,
+    delivery: Delivery<Tx>,
+) -> Result<(), HandlerError> {
+    charge_card(order.id, record_id(&record)).await?; // At least once, with an idempotency key.
+    delivery.transaction(|tx| bill(order, tx)).await // Exactly once.
+}
+
+#[tokio::test]
+async fn closing_transaction_writes_once_when_its_handler_runs_twice() -> Outcome {
+    let database = Database::empty()?;
+    let mut test = TestOutbox::within(open(&database).await?.begin().await?).await?;
+    let handlers = Handlers::new().on_with_record("order.placed", charge);
+    test.subscribe_without_transaction("orders", handlers);
+    place_order(test.tx(), 42).await?;
+    assert_eq!(test.drain_twice().await?, 1);
+    let invoices = sqlx::query("select from invoice").fetch_all(&mut **test.tx());
+    assert_eq!(invoices.await?.len(), 1);
     Ok(())
 }
 
