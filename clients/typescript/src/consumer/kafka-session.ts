@@ -28,6 +28,9 @@ export class KafkaSession {
   private assignment: Assignment | undefined;
   private joins = 0;
   private isFetching = false;
+  private isClosed = false;
+  /** Settles when no call of the admin client is in progress. */
+  private lookups: Promise<unknown> = Promise.resolve();
 
   constructor(
     private readonly consumer: Consumer,
@@ -61,24 +64,23 @@ export class KafkaSession {
       // Messages may have finished during the previous commit.
       await this.commit();
     } finally {
+      this.isClosed = true;
       this.joins++;
       this.assignment = undefined;
       this.intake.reset();
       for (const partition of this.partitions.values()) this.revoke(partition);
-      await Promise.all([consumer.disconnect(), admin.disconnect()]);
+      await Promise.all([consumer.disconnect(), this.lookups.then(() => admin.disconnect())]);
     }
   }
 
   private listen(): void {
     const { consumer, reader } = this;
     const { events } = consumer;
-    const crash = (error: unknown): void => this.crashed.abort(error);
     const lag = (): number => [...this.partitions.values()].reduce((sum, one) => sum + one.lag, 0);
-    consumer.on(events.CRASH, ({ payload }) => crash(payload.error));
-    consumer.on(
-      events.GROUP_JOIN,
-      ({ payload }) => void this.assign(payload.memberAssignment).catch(crash),
-    );
+    consumer.on(events.CRASH, ({ payload }) => this.crashed.abort(payload.error));
+    consumer.on(events.GROUP_JOIN, ({ payload }) => {
+      this.lookUp(() => this.assign(payload.memberAssignment));
+    });
     consumer.on(events.FETCH_START, () => (this.isFetching = this.assignment !== undefined));
     consumer.on(events.FETCH, () => {
       // The fetch's records reach the workers after this event.
@@ -91,8 +93,15 @@ export class KafkaSession {
     });
     // This request is the only sign that KafkaJS has reset an offset that was out of range.
     consumer.on(events.REQUEST, ({ payload }) => {
-      if (payload.apiName === "ListOffsets") this.checkRetention().catch(crash);
+      if (payload.apiName === "ListOffsets") this.lookUp(() => this.checkRetention());
     });
+  }
+
+  /** A call that outlasts `admin.disconnect()` reconnects, and keeps the process from exiting. */
+  private lookUp(work: () => Promise<void>): void {
+    if (this.isClosed) return;
+    const working = work().catch((error: unknown) => this.crashed.abort(error));
+    this.lookups = this.lookups.then(() => working);
   }
 
   /**
