@@ -103,6 +103,7 @@ export function database<Tx extends DrizzleConnection>(
     transaction: (work) => inner.transaction(async (client) => await work(await open(client))),
     unchecked: (work) => unchecked(inner, async (client) => await work(await open(client))),
     connectionId: (tx) => own.connectionId?.(clientOf(tx)),
+    reserved: own.reserved,
     poolUsage: () => own.poolUsage?.(),
     ...(own.execute && {
       execute: (plan) =>

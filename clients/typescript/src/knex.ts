@@ -7,6 +7,7 @@ import { guardOnMySql, isCore, OutsideError } from "./guard";
 import { migrateMySql, migratePostgres } from "./migrate";
 import { rowsOf, withoutAutocommit } from "./mysql";
 import { operations, type Operations } from "./operations";
+import { reservedOf } from "./reserved";
 import { publish } from "./transaction";
 
 const OTHER_DATABASES: Record<string, string> = {
@@ -97,6 +98,16 @@ export function database(knex: Knex): Database<Knex.Transaction> {
     dialect: isMySql(knex) ? "mysql" : "postgresql",
     query,
     connectionId: (trx) => connections.get(trx)?.threadId,
+    reserved: reservedOf(client, async () => {
+      const connection = await client.acquireConnection();
+      return {
+        query: (statement) => query(knex, statement, connection),
+        release(discard) {
+          if (discard) dispose(connection);
+          void client.releaseConnection(connection);
+        },
+      };
+    }),
     poolUsage() {
       const { pool } = client;
       if (!pool?.max) return undefined;
@@ -104,11 +115,7 @@ export function database(knex: Knex): Database<Knex.Transaction> {
     },
     async unchecked(work) {
       const connection = await client.acquireConnection();
-      const destroy = (): void => {
-        // Knex's pool drops a connection that has this property.
-        connection.__knex__disposed = "closed by commitsend";
-        connection.destroy?.();
-      };
+      const destroy = (): void => dispose(connection);
       try {
         if (!isMySql(knex)) return await transaction(connection, work);
         const run = (text: string): PromiseLike<unknown> => knex.raw(text).connection(connection);
@@ -140,6 +147,12 @@ interface Client {
   releaseConnection(connection: Connection): Promise<void>;
 }
 
+function dispose(connection: Connection): void {
+  // Knex's pool drops a connection that has this property.
+  connection.__knex__disposed = "closed by commitsend";
+  connection.destroy?.();
+}
+
 function isCompleted(trx: Knex): boolean {
   return (trx as { isCompleted?(): boolean }).isCompleted?.() ?? false;
 }
@@ -158,10 +171,15 @@ function checkSupported(knex: Knex): void {
   if (other) throw unsupported(other);
 }
 
-async function query(trx: Knex, { strings, values }: Statement): Promise<unknown[]> {
+async function query(
+  trx: Knex,
+  { strings, values }: Statement,
+  connection?: Connection,
+): Promise<unknown[]> {
   checkSupported(trx);
   if (isCompleted(trx)) throw new EndedTransactionError();
   const text = strings.map((part) => part.replaceAll("?", "\\?")).join("?");
-  if (isMySql(trx)) return rowsOf((await trx.raw<unknown[]>(text, values))[0]);
-  return (await trx.raw<{ rows: unknown[] }>(text, values)).rows;
+  const raw = trx.raw<unknown>(text, values);
+  const result: unknown = await (connection ? raw.connection(connection) : raw);
+  return isMySql(trx) ? rowsOf((result as unknown[])[0]) : (result as { rows: unknown[] }).rows;
 }

@@ -4,6 +4,7 @@ import type { Database, Statement } from "./database";
 import { guardOnMySql, isCore, OutsideError } from "./guard";
 import { hasEnded, lend } from "./lease";
 import { rowsOf, withoutAutocommit } from "./mysql";
+import { reservedOf } from "./reserved";
 import { type PoolUsage, publish } from "./transaction";
 
 export function mysqlDatabase(pool: Pool): Database<PoolConnection> {
@@ -11,6 +12,13 @@ export function mysqlDatabase(pool: Pool): Database<PoolConnection> {
     dialect: "mysql",
     query,
     connectionId: (tx) => tx.threadId,
+    reserved: reservedOf((pool as { pool?: object }).pool ?? pool, async () => {
+      const connection = await pool.getConnection();
+      return {
+        query: (statement) => query(connection, statement),
+        release: (discard) => (discard ? connection.destroy() : connection.release()),
+      };
+    }),
     poolUsage: () => usageOf((pool as unknown as { pool?: CorePool }).pool ?? {}),
     // The procedure runs its own transaction.
     async fetch(statement) {

@@ -3,6 +3,7 @@ import type { ClientBase, Pool, PoolClient, QueryResult } from "pg";
 import { type Database, numbered, type Statement } from "./database";
 import { discardConnection, EndedTransactionError, spoilsConnection } from "./errors";
 import { lend } from "./lease";
+import { reservedOf } from "./reserved";
 import { explainAborted, MARK, publish, READ_MARK } from "./transaction";
 
 const BEGIN = "begin isolation level read committed";
@@ -12,6 +13,16 @@ export function postgresDatabase(pool: Pool): Database<PoolClient> {
   if (!pool.listeners("error").includes(ignore)) pool.on("error", ignore);
   return publish<PoolClient>({
     query,
+    reserved: reservedOf(pool, async () => {
+      const client = (await pool.connect()).on("error", ignore);
+      return {
+        query: (statement) => query(client, statement),
+        release(discard) {
+          client.release(discard);
+          client.off("error", ignore);
+        },
+      };
+    }),
     poolUsage: () => ({
       size: (pool as Partial<Pool>).options?.max ?? 0,
       used: pool.totalCount - pool.idleCount,

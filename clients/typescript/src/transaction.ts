@@ -8,12 +8,13 @@ import {
   sqlState,
 } from "./errors";
 import { activeFake } from "./fake-switch";
+import type { Reserved } from "./reserved";
 
 /** A local setting lasts as long as its transaction. Unlike a query, SET takes no snapshot. */
 export const MARK = "set local commitsend.transaction = 'open'";
 export const READ_MARK = "select current_setting('commitsend.transaction', true) as value";
 
-type Shortcut = "unchecked" | "execute" | "fetch" | "connectionId" | "poolUsage";
+type Shortcut = "unchecked" | "execute" | "fetch" | "connectionId" | "poolUsage" | "reserved";
 
 export interface PoolUsage {
   /** The most connections that the pool opens. 0 if that is unlimited or unknown. */
@@ -38,6 +39,8 @@ export interface OwnDatabase<Tx> extends Database<Tx> {
   connectionId?(tx: Tx): number | undefined;
   /** Returns the state of the connection pool, if the library shows it. */
   poolUsage?(): PoolUsage | undefined;
+  /** Set if the library lends single connections. */
+  readonly reserved?: Reserved | undefined;
 }
 
 /** A transaction whose first and last statements are short and contain no user data. */

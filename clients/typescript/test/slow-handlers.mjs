@@ -41,6 +41,32 @@ export function testSlowHandlers(server, libraries, { sleep, sleepers, effects }
         }
       });
 
+      // Prisma lends no single connections.
+      if (library !== "Prisma") {
+        it("cannot take the connection that fetches and renews leases", async () => {
+          const [full, last] = [latch(POOL_SIZE - 1), latch()];
+          const holding = [];
+          const consumer = await start(database, ["a"], {
+            transactional: false,
+            async handler(each) {
+              if (each.keyText === "b") return last.arrive();
+              await database.transaction(async (tx) => {
+                const hold = () => database.transaction(() => (full.arrive(), last.opened));
+                holding.push(...Array.from({ length: POOL_SIZE }, hold));
+                await full.arrive();
+                await append({ ...database, transaction: (work) => work(tx) }, consumer.name, [
+                  "b",
+                ]);
+              });
+              await last.opened;
+            },
+          });
+          await last.opened;
+          await Promise.all([...holding, consumer.stop()]);
+          assert.doesNotMatch(consumer.log.join(), /exhausted|failed/);
+        });
+      }
+
       it("are canceled with their statements at the shutdown timeout", async (test) => {
         const signals = [];
         const consumer = await start(database, ["a"], {

@@ -30,6 +30,10 @@ export class Connections<Tx> {
     this.limit = transactional ? workers : Math.max(1, Math.min(wanted, workers, size - 1));
   }
 
+  get waitingWorkers(): number {
+    return this.waiting.length;
+  }
+
   /** Runs a worker's call to the database when its turn comes. */
   async use<T>(call: () => Promise<T>): Promise<T> {
     if (this.used < this.limit) this.used++;

@@ -115,7 +115,9 @@ export class Queue<Tx> {
     const room = this.room();
     if (room === 0) return this.fetchedAt + RENEW_MS;
     const isTopUp = room * LANES_PER_TOP_UP_ROW < this.scheduler.fromQueue.byName.size;
-    return this.fetchedAt + Math.max(this.pause(), isTopUp ? TOP_UP_PAUSE_MS : 0);
+    // While the connections limit the rate, a few more handlers would only wait for them too.
+    const topUpMs = this.state.connections.waitingWorkers > room ? MAX_PAUSE_MS : TOP_UP_PAUSE_MS;
+    return this.fetchedAt + Math.max(this.pause(), isTopUp ? topUpMs : 0);
   }
 
   private pause(): number {

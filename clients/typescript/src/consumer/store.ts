@@ -4,6 +4,7 @@ import { storable } from "../checks";
 import { plain, type Query, schemaOf, sql, type Statement, withHint } from "../database";
 import { discardConnection, rootMessage, SetupError } from "../errors";
 import * as mysql from "../mysql";
+import type { Reserved } from "../reserved";
 import { shortcuts, unchecked } from "../transaction";
 import type { Failure, Job } from "./job";
 import type { Settings } from "./options";
@@ -41,10 +42,15 @@ export class Store<Tx> {
   hasRuns = true;
   private readonly run = randomUUID().replaceAll("-", "");
   private readonly schema: string;
+  /** For fetches and heartbeats, if the handlers depend on their leases. */
+  private readonly reserved: Reserved | undefined;
 
   constructor(private readonly settings: Settings<Tx>) {
     this.isMySql = settings.database.dialect === "mysql";
     this.schema = schemaOf(settings).quoted;
+    const own = shortcuts(settings.database);
+    if (!settings.transactional && (own.poolUsage?.()?.size ?? 1) !== 1)
+      this.reserved = own.reserved;
   }
 
   /** Fails unless a message could be applied now. Returns a warning to log, or an empty string. */
@@ -214,7 +220,7 @@ export class Store<Tx> {
   /** Returns whether the process must be careful. */
   report(event: HeartbeatEvent, lost: number, progress?: Progress): Promise<boolean> {
     const instance: Argument = ["text", this.settings.instance];
-    return this.transaction(async (query) => {
+    const work = async (query: Query): Promise<boolean> => {
       if (progress) {
         const noRate: Argument = ["float8", null];
         const since = progress.waitsSince?.toISOString() ?? null;
@@ -228,7 +234,8 @@ export class Store<Tx> {
         );
       }
       return ["true", "1"].includes(firstText(await query(this.heartbeat(instance, event, lost))));
-    });
+    };
+    return this.reserved?.transaction(this.isMySql, work) ?? this.transaction(work);
   }
 
   /** Prunes one batch of inbox entries. Returns whether more may be left. */
@@ -265,8 +272,18 @@ export class Store<Tx> {
     const statement = laneRows
       ? this.call("inbox_fetch_lanes", [...values, ["integer", laneRows]], JOB_COLUMNS)
       : this.call("inbox_fetch", values, JOB_COLUMNS);
-    const fetching = shortcuts(this.settings.database).fetch?.(statement) ?? this.once(statement);
+    const { reserved } = this;
+    const fetching =
+      reserved?.transaction(this.isMySql, async (query) => {
+        const rows = await query(statement);
+        if (held !== "" || rows.length > 0) reserved.holders.add(this);
+        else reserved.holders.delete(this);
+        return rows;
+      }) ??
+      shortcuts(this.settings.database).fetch?.(statement) ??
+      this.once(statement);
     return fetching.catch((error: unknown) => {
+      reserved?.holders.delete(this);
       throw withHint(error);
     });
   }

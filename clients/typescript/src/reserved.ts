@@ -1,0 +1,75 @@
+/** Keeps one connection of a pool, so that renewing leases never waits for handlers' queries. */
+import { TIMED_OUT, within } from "./consumer/waiting";
+import { plain, type Query } from "./database";
+
+/** The other calls wait for this connection, so one that is silent for this long is replaced. */
+const SILENCE_MS = 10_000;
+
+/** A connection that is borrowed from a pool. */
+export interface Borrowed {
+  readonly query: Query;
+  release(discard: boolean): void;
+}
+
+const byPool = new WeakMap<object, Reserved>();
+
+/** A pool's consumers share the connection. One for each could leave none for their workers. */
+export function reservedOf(pool: object, borrow: () => Promise<Borrowed>): Reserved {
+  const reserved = byPool.get(pool) ?? new Reserved(borrow);
+  byPool.set(pool, reserved);
+  return reserved;
+}
+
+export class Reserved {
+  /** The consumers that have leases. Without any, each transaction returns the connection. */
+  readonly holders = new Set<object>();
+  private connection: Borrowed | undefined;
+  private last: Promise<unknown> = Promise.resolve();
+
+  constructor(private readonly borrow: () => Promise<Borrowed>) {}
+
+  /** Runs a READ COMMITTED transaction after the earlier ones. */
+  transaction<T>(isMySql: boolean, work: (query: Query) => Promise<T>): Promise<T> {
+    const result = this.last.then(() =>
+      this.use(async (query) => {
+        await query(
+          plain(`${isMySql ? "set" : "start"} transaction isolation level read committed`),
+        );
+        if (isMySql) await query(plain("start transaction"));
+        const value = await work(query);
+        await query(plain("commit"));
+        return value;
+      }),
+    );
+    this.last = result.catch(() => undefined);
+    return result;
+  }
+
+  private async use<T>(work: (query: Query) => Promise<T>): Promise<T> {
+    const connection = this.connection ?? (await this.borrowInTime());
+    this.connection = undefined;
+    try {
+      const result = await inTime(work(connection.query));
+      if (this.holders.size > 0) this.connection = connection;
+      else connection.release(false);
+      return result;
+    } catch (error) {
+      connection.release(true);
+      throw error;
+    }
+  }
+
+  private borrowInTime(): Promise<Borrowed> {
+    const borrowing = this.borrow();
+    return inTime(borrowing).catch((error: unknown) => {
+      borrowing.then((late) => late.release(false)).catch(() => undefined);
+      throw error;
+    });
+  }
+}
+
+async function inTime<T>(call: Promise<T>): Promise<T> {
+  const result = await within(SILENCE_MS, call, false);
+  if (result === TIMED_OUT) throw new Error(`no response within ${SILENCE_MS / 1000} s`);
+  return result;
+}
