@@ -1,7 +1,8 @@
 //! The store's struct, through which the higher layers reach its connections.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use outbox_core::StoreError;
 use sqlx::MySqlConnection;
@@ -32,6 +33,8 @@ struct Inner {
     name: std::sync::OnceLock<String>,
     /// Calls for prepared messages may wait for locks, so they get only half of the connections.
     preparing: Semaphore,
+    /// When `outbox_inbox_append_lanes` was last missing or denied.
+    older_queue_seen: Mutex<Option<Instant>>,
 }
 
 impl fmt::Debug for MySqlStore {
@@ -52,6 +55,7 @@ impl MySqlStore {
             name: std::sync::OnceLock::new(),
             routes: Mutex::default(),
             preparing: Semaphore::new(preparing as usize),
+            older_queue_seen: Mutex::default(),
         };
         Self {
             inner: Arc::new(inner),
@@ -67,6 +71,11 @@ impl MySqlStore {
 
     pub(crate) fn name(&self) -> Option<&str> {
         self.inner.name.get().map(String::as_str)
+    }
+
+    pub(crate) fn older_queue_seen(&self) -> MutexGuard<'_, Option<Instant>> {
+        let seen = self.inner.older_queue_seen.lock();
+        seen.unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the name of the database.

@@ -59,13 +59,8 @@ pub(crate) async fn examine(store: &MySqlStore) -> Result<Vec<Finding>, StoreErr
         let mut db = store.db(CONTEXT).await?;
         (_, replicas) = db.one::<(u64, u64)>(replication::THREADS).await?;
     }
-    if procedures.severity == Severity::Ok && roles_lost_execute(store).await? {
-        let text = "the roles may not call the procedures, as after a restore that replaced them";
-        procedures = finding(
-            "procedures",
-            text,
-            Some((Severity::Error, MIGRATE.to_owned())),
-        );
+    if procedures.severity == Severity::Ok {
+        procedures = missing_grants(store).await?.unwrap_or(procedures);
     }
     findings.push(procedures);
     findings.extend(capture::findings(store).await?);
@@ -117,7 +112,7 @@ async fn procedures(mut db: Db) -> Result<Finding, StoreError> {
     Ok(match missing_procedure(&names?) {
         Some(name) => error(CHECK, &format!("procedure {name} is missing"), MIGRATE),
         None if !outdated(&mut db).await?.is_empty() => {
-            let text = "the procedures run, but a script has kept older ones for running \
+            let text = "the procedures run, but an upgrade has kept older ones for running \
                  consumers. Run `outbox migrate`, which replaces them without failing a call";
             finding(CHECK, text, None)
         }
@@ -129,17 +124,33 @@ fn error(check: &str, text: &str, hint: &str) -> Finding {
     finding(check, text, Some((Severity::Error, hint.to_owned())))
 }
 
-/// Dropping a procedure drops its grants. Returns `false` if this login cannot read the grants.
-async fn roles_lost_execute(store: &MySqlStore) -> Result<bool, StoreError> {
+/// Dropping a procedure drops its grants, and a script grants none of the procedures that it adds.
+/// Returns `None` also if there are no roles, or this login cannot read the grants.
+async fn missing_grants(store: &MySqlStore) -> Result<Option<Finding>, StoreError> {
+    const CHECK: &str = "procedures";
     let query = sql!(
-        "select exists (select 1 from mysql.tables_priv where db = database() and user = {role}) \
-            and not exists (select 1 from mysql.procs_priv where db = database() and user = {role})",
+        "select distinct p.routine_name \
+           from mysql.tables_priv t left join mysql.procs_priv p using (db, user) \
+          where t.db = database() and t.user = {role}",
         role = Role::Writer.name(store.database())
     );
-    match store.db(CONTEXT).await?.one(query).await {
-        Err(StoreError::Refused { .. }) => Ok(false),
-        lost => lost,
-    }
+    let granted: Vec<Option<String>> = match store.db(CONTEXT).await?.all(query).await {
+        Err(StoreError::Refused { .. }) => return Ok(None),
+        granted => granted?,
+    };
+    let is_missing = |name: &String| !granted.iter().flatten().any(|one| one == name);
+    Ok(match granted[..] {
+        [] => None,
+        [None] => {
+            let text =
+                "the roles may not call the procedures, as after a restore that replaced them";
+            Some(error(CHECK, text, MIGRATE))
+        }
+        _ => Role::Writer.procedures().find(is_missing).map(|name| {
+            let text = format!("the writer role may not call {name}, as after a script's upgrade");
+            finding(CHECK, &text, Some((Severity::Warning, MIGRATE.to_owned())))
+        }),
+    })
 }
 
 fn identity(found: &Identity) -> Finding {

@@ -1,4 +1,6 @@
-//! Appends to a consumer's queue with `outbox_inbox_append`. The database need not have an outbox.
+//! Appends to a consumer's queue. The database need not have an outbox.
+
+use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use outbox_core::{AppendError, AppendRecord, Appended, Fence, InboxAppender};
@@ -7,14 +9,49 @@ use serde_json::{Value, json};
 use crate::error::{DEADLOCK, LOCK_WAIT_TIMEOUT, failed, is_denied, number, other};
 use crate::handle::MySqlStore;
 use crate::sql::row::Columns;
-use crate::sql::sql;
+use crate::sql::{Sql, sql};
 
 const DOING: &str = "call outbox_inbox_append";
 
+const APPEND: &str = "outbox_inbox_append_lanes";
+/// The procedure of schema version 5, for which one key's backlog can fill the queue.
+const OLDER_APPEND: &str = "outbox_inbox_append";
+
+/// How often an older queue is checked for an upgrade. Each failed call costs a connection.
+const UPGRADE_CHECK_INTERVAL: Duration = Duration::from_secs(20);
+
 impl MySqlStore {
-    /// Without a fence, the call writes nothing. The procedure commits by itself.
+    /// Calls the newest procedure that the consumer's database has granted to this login.
     async fn call_append(
         &self,
+        consumer: &str,
+        fence: Option<&Fence>,
+        records: &[AppendRecord],
+    ) -> Result<Appended, AppendError> {
+        let call = |procedure| self.append_with(procedure, consumer, fence, records);
+        let seen = *self.older_queue_seen();
+        if seen.is_some_and(|at| at.elapsed() < UPGRADE_CHECK_INTERVAL) {
+            return call(OLDER_APPEND).await;
+        }
+        match call(APPEND).await {
+            Err(AppendError::Missing(_) | AppendError::Denied(_)) => {}
+            result => return result,
+        }
+        let appended = call(OLDER_APPEND).await?;
+        if self.older_queue_seen().replace(Instant::now()).is_none() {
+            tracing::warn!(
+                database = self.database(),
+                "{APPEND} is missing or not granted, so one busy key can fill a consumer's queue. \
+                 Hint: run `outbox migrate` on that database, with --inbox for an inbox alone"
+            );
+        }
+        Ok(appended)
+    }
+
+    /// Without a fence, the call writes nothing. The procedure commits by itself.
+    async fn append_with(
+        &self,
+        procedure: &'static str,
         consumer: &str,
         fence: Option<&Fence>,
         records: &[AppendRecord],
@@ -26,8 +63,9 @@ impl MySqlStore {
         db.variables().check(allowed)?;
         let (messages, data) = packed(records);
         let call = sql!(
-            "call outbox_inbox_append({consumer}, {incarnation}, {destination}, {epoch}, \
+            "call {procedure}({consumer}, {incarnation}, {destination}, {epoch}, \
              convert({messages} using utf8mb4), {data})",
+            procedure = Sql::fixed(procedure),
             consumer,
             incarnation = fence.map_or("", |fence| &*fence.incarnation),
             destination = fence.map_or("", |fence| &*fence.destination),

@@ -69,13 +69,14 @@ const TABLES: &[(Role, &str, &str)] = &[
     ),
 ];
 
+/// A runtime that can call `inbox_fetch_lanes` relies on the grants before it.
 const PROCEDURES: &[(Role, &str)] = &[
     (
         Writer,
         "enqueue enqueue_bytes enqueue_many accept dead_letter report_consumer prune_inbox \
          inbox_check inbox_identify inbox_start inbox_claim inbox_verify inbox_defer inbox_due \
-         inbox_heartbeat inbox_fetch inbox_requeue inbox_fetch_lanes inbox_run_heartbeat \
-         inbox_record inbox_claim_recorded inbox_peek inbox_draining",
+         inbox_heartbeat inbox_fetch inbox_requeue inbox_run_heartbeat inbox_record \
+         inbox_claim_recorded inbox_peek inbox_draining inbox_fetch_lanes",
     ),
     (
         Relay,
