@@ -61,8 +61,8 @@ begin
     end if;
 end$$
 
--- Counts the rows that can run. While a process reads the queue, a leased lane counts as one row and
--- any other as at most 10, so that a few busy keys cannot keep the others out.
+-- Counts the rows that can run. While a process reads the queue, a leased lane counts as one row
+-- and any other as at most 10, so that a few busy keys cannot keep the others out.
 create procedure if not exists outbox_inbox_append_is_full(
     p_consumer varbinary(63), out is_full bool)
 begin

@@ -78,8 +78,8 @@ begin
     end if;
 end$$
 
--- Marks silent runs as crashed, and the instances that have no other run. One that names no run gets
--- a minute. Returns the restarts that a process inherits if it replaces them under a new name.
+-- Marks silent runs as crashed, and the instances that have no other run. One that names no run
+-- gets a minute. Returns the restarts that a process inherits if it replaces them under a new name.
 create procedure if not exists outbox_inbox_heartbeat_detect_crashes(
     p_consumer varbinary(63), p_instance varbinary(63), p_run binary(16), p_event varbinary(8),
     moment datetime(6), out inherited int)
@@ -117,8 +117,8 @@ begin
     end loop;
 end$$
 
--- Stores a run's heartbeat. A start presumes that the instance's other runs have crashed, which adds
--- a restart. The next heartbeat of each withdraws that, and adds -1.
+-- Stores a run's heartbeat. A start presumes that the instance's other runs have crashed, which
+-- adds a restart. The next heartbeat of each withdraws that, and adds -1.
 create procedure if not exists outbox_inbox_heartbeat_record_run(
     p_consumer varbinary(63), p_instance varbinary(63), p_run binary(16), p_event varbinary(8),
     p_interval_ms bigint, moment datetime(6), out added_restarts int)
@@ -128,7 +128,8 @@ begin
     declare stops bool default p_event in ('stopping', 'stop');
     declare is_known, presumed int;
     -- The heartbeats of one instance take turns on its row.
-    insert into outbox_inbox_process values (p_consumer, p_instance, false, 0, null, 0, null, moment)
+    insert into outbox_inbox_process
+    values (p_consumer, p_instance, false, 0, null, 0, null, moment)
         on duplicate key update lost = lost;
     select count(*), -count(crashed_at) into is_known, added_restarts from outbox_inbox_run
      where consumer = p_consumer and run = p_run for update;

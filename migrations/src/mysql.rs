@@ -68,11 +68,11 @@ const MYSQL: &[MySqlMigration] = &[
     MySqlMigration { version: 6, description: "changes", additive: true, sql: concat!(
         include_str!("../mysql/0006_append.sql"),
         include_str!("../mysql/0006_claim.sql"),
-        include_str!("../mysql/0006_fetch.sql"),
         include_str!("../mysql/0006_heartbeat.sql"),
         include_str!("../mysql/0006_peek.sql"),
         include_str!("../mysql/0006_record.sql"),
         include_str!("../mysql/0006_references.sql"),
+        include_str!("../mysql/0006_turns.sql"),
     ) },
 ];
 
@@ -108,6 +108,11 @@ const REPLACED: &str = include_str!("../mysql/0005_prior.sql");
 
 const REVISED: &str = include_str!("../mysql/revised.sql");
 
+/// A statement of `outbox_inbox_claim_one`, and its revision. MariaDB may use the index of ids for
+/// the first, and then also locks another key's message until the handler ends.
+const DEQUEUE: &str = "delete from outbox_inbox_deferred";
+const DEQUEUE_BY_KEY: &str = "delete d from outbox_inbox_deferred d force index (primary)";
+
 const CREATE_PROCEDURE: &str = "create procedure if not exists ";
 
 /// Returns the migrations in order. The first is the inbox, which can be installed alone.
@@ -124,11 +129,11 @@ pub fn mysql_consumers() -> Vec<String> {
         include_str!("../mysql/0005_queue.sql"),
         include_str!("../mysql/0006_append.sql"),
         include_str!("../mysql/0006_claim.sql"),
-        include_str!("../mysql/0006_fetch.sql"),
         include_str!("../mysql/0006_heartbeat.sql"),
         include_str!("../mysql/0006_peek.sql"),
         include_str!("../mysql/0006_record.sql"),
         include_str!("../mysql/0006_references.sql"),
+        include_str!("../mysql/0006_turns.sql"),
     )))
 }
 
@@ -142,7 +147,7 @@ fn revisions(sql: &str) -> Vec<(String, String)> {
     let revision = |create: &String| {
         let (name, _) = create.strip_prefix(CREATE_PROCEDURE)?.split_once('(')?;
         let marked = create.replacen(")\n", ")\ncomment 'revised'\n", 1);
-        Some((name.to_owned(), marked))
+        Some((name.to_owned(), marked.replace(DEQUEUE, DEQUEUE_BY_KEY)))
     };
     split(sql).iter().filter_map(revision).collect()
 }

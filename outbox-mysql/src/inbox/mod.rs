@@ -12,10 +12,11 @@ use outbox_core::limits::NAME_BYTES_MAX;
 use outbox_core::store_rules::error_text;
 use outbox_core::{ConsumerReport, Inbox, InboxContract, InboxError, Record};
 use sqlx::mysql::{MySql, MySqlPool};
-use sqlx::{Connection, Executor, MySqlConnection, SqlSafeStr, Transaction};
+use sqlx::{Connection, Executor, MySqlConnection, Row, SqlSafeStr, Transaction};
 use uuid::Uuid;
 
 use crate::error::{DOES_NOT_EXIST, DUPLICATE_KEY, is_denied, is_outage, number};
+use crate::schema::version::{PROCEDURES, without_existing};
 use crate::sql::{Sql, sql};
 
 /// A deadlock rolls the whole transaction back, and the connection continues in autocommit. The
@@ -190,7 +191,9 @@ pub(crate) fn first_statements() -> Vec<String> {
 }
 
 async fn run_all(connection: &mut MySqlConnection, statements: Vec<String>) -> sqlx::Result<()> {
-    for statement in statements {
+    let rows = connection.fetch_all(PROCEDURES).await?;
+    let existing: Vec<String> = rows.iter().map(|row| row.get_unchecked(0)).collect();
+    for statement in without_existing(statements, &existing) {
         connection
             .execute(Sql::trusted(statement).into_query())
             .await?;

@@ -14,6 +14,10 @@ use crate::sql::{Sql, sql};
 const PROBE: Sql =
     Sql::fixed("call outbox_advance(-1, 0, '[]', '[]', null, 0, 0, null, null, '[]', '[]')");
 
+/// Lists the database's procedures that this login can see.
+pub(crate) const PROCEDURES: &str = "select routine_name from information_schema.routines \
+     where routine_schema = database() and routine_type = 'PROCEDURE'";
+
 /// The checksum of each version. Every visit and every session compares them.
 static CHECKSUMS: LazyLock<HashMap<i64, String>> =
     LazyLock::new(|| mysql().iter().map(|m| (m.version, m.checksum())).collect());
@@ -77,10 +81,27 @@ pub(crate) fn missing_procedure(names: &[String]) -> Option<&'static str> {
     needed.find(|needed| !names.iter().any(|name| name == needed))
 }
 
+/// Removes each `CREATE PROCEDURE IF NOT EXISTS` that would change nothing. On MySQL it would still
+/// wait for every handler whose transaction has called the procedure, and hold up all new calls.
+pub(crate) fn without_existing(mut statements: Vec<String>, existing: &[String]) -> Vec<String> {
+    let mut follows_drop = false;
+    statements.retain(|statement| {
+        let exists = statement
+            .strip_prefix("create procedure if not exists ")
+            .and_then(|rest| rest.split_once('('))
+            .is_some_and(|(name, _)| existing.iter().any(|one| one == name));
+        let is_needed = follows_drop || !exists;
+        follows_drop = statement.starts_with("drop procedure");
+        is_needed
+    });
+    statements
+}
+
 /// Returns the replacements that an upgrade has left to do, as far as this login can see.
 ///
 /// Release 1.1.0 made them itself, without the comment. Its `outbox_inbox_open_lane` has none
 /// either. If it was interrupted before them, the text of `outbox_inbox_claim_one` shows that.
+/// On MariaDB, that release's text is outdated too, because its `DELETE` can lock a second row.
 pub(crate) async fn outdated(db: &mut Db) -> Result<Vec<(String, String)>, StoreError> {
     let unmarked = sql!(
         "select routine_name from information_schema.routines \
@@ -89,7 +110,10 @@ pub(crate) async fn outdated(db: &mut Db) -> Result<Vec<(String, String)>, Store
                  where routine_schema = database() \
                    and (routine_name = 'outbox_inbox_open_lane' and routine_comment <> '' \
                         or routine_name = 'outbox_inbox_claim_one' \
-                           and instr(routine_definition, 'store_lane') = 0))"
+                           and instr(routine_definition, 'store_lane') = 0)) \
+          /*M! union select routine_name from information_schema.routines \
+          where routine_schema = database() and routine_name = 'outbox_inbox_claim_one' \
+            and instr(routine_definition, 'delete from outbox_inbox_deferred') > 0 */"
     );
     let unmarked: Vec<String> = db.all(unmarked).await?;
     let mut replacements = mysql_replacements();

@@ -9,7 +9,9 @@ use crate::error::{failed, is_denied, number, outage, refused};
 use crate::handle::MySqlStore;
 use crate::inbox::{HAS_OUTBOX, first_statements};
 use crate::schema::role::Role;
-use crate::schema::version::{has_initial_rows, missing_procedure, outdated, usable_version};
+use crate::schema::version::{
+    PROCEDURES, has_initial_rows, missing_procedure, outdated, usable_version, without_existing,
+};
 use crate::sql::{Sql, sql};
 
 /// Users filter log output by this name, so it does not follow the module's path.
@@ -56,6 +58,7 @@ async fn migrate(store: &MySqlStore, db: &mut Db) -> Result<u32, StoreError> {
         if has_status_view(db).await? {
             statements.push(mysql_status_view());
         }
+        let statements = without_existing(statements, &procedures(db).await?);
         run_each(store, db, &statements).await?;
     }
     replace_outdated(store, db).await?;
@@ -155,7 +158,9 @@ async fn migrate_inbox(store: &MySqlStore, db: &mut Db) -> Result<u32, StoreErro
             "run `outbox migrate` without --inbox",
         ));
     }
-    run_each(store, db, &[first_statements(), mysql_consumers()].concat()).await?;
+    let statements = [first_statements(), mysql_consumers()].concat();
+    let statements = without_existing(statements, &procedures(db).await?);
+    run_each(store, db, &statements).await?;
     replace_outdated(store, db).await?;
     Ok(u32::try_from(MYSQL_VERSION).unwrap_or(u32::MAX))
 }
@@ -196,10 +201,7 @@ async fn is_complete(db: &mut Db) -> Result<bool, StoreError> {
 }
 
 async fn procedures(db: &mut Db) -> Result<Vec<String>, StoreError> {
-    let names = sql!(
-        "select routine_name from information_schema.routines where routine_schema = database()"
-    );
-    db.all(names).await
+    db.all(Sql::fixed(PROCEDURES)).await
 }
 
 pub(crate) async fn create_roles(store: &MySqlStore) -> Result<(), StoreError> {

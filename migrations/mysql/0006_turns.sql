@@ -6,56 +6,6 @@ call outbox_add('outbox_inbox_lane', 'turn', 'key turn (consumer, state, run, si
 
 delimiter $$
 
--- outbox_inbox_fetch with at most p_lane_rows of a lane. The run's leases then last 5 to 6 s.
-create procedure if not exists outbox_inbox_fetch_lanes(
-    p_consumer longblob, p_run longblob, p_held longblob, p_max_rows bigint, p_lane_rows bigint)
-begin
-    declare room int default least(greatest(p_max_rows, 0), 4096);
-    declare held, stale, lanes, chosen longtext character set ascii;
-    declare me varbinary(512);
-    declare saved varbinary(64);
-    declare has_work bool default true;
-    declare exit handler for sqlexception begin call outbox_inbox_abort(saved); resignal; end;
-    call outbox_check_consumer(p_consumer);
-    if (p_run is not null and p_max_rows >= 0 and p_lane_rows >= 1) is not true then
-        call outbox_reject(
-            'invalid run or count. Hint: max_rows must be 0 or more, and lane_rows 1 or more');
-    end if;
-    call outbox_parse_id('run', p_run);
-    call outbox_inbox_login(me);
-    call outbox_inbox_enter(10, saved);
-    call outbox_inbox_split('held', p_held, held);
-    if room > 0 then
-        call outbox_inbox_stale_lanes(p_consumer, 16, stale);
-    end if;
-    if held is null and stale is null then
-        call outbox_inbox_fetch_has_work(p_consumer, p_run, me, has_work);
-    end if;
-    if has_work then
-        call outbox_inbox_fetch_refresh(p_consumer, p_run, held, stale);
-        if room > 0 then
-            call outbox_inbox_fetch_choose(p_consumer, me, room, least(p_lane_rows, room), lanes);
-        end if;
-        if lanes is not null then
-            call outbox_inbox_fetch_lease(p_consumer, p_run, me, lanes, chosen);
-        end if;
-        -- The rows are sent after the commit, so that the caller can claim them at once.
-        call outbox_inbox_restart();
-    end if;
-    select lower(hex(concat(d.message_id, d.copy, d.lane))) as reference, d.attempts, d.alone,
-           d.record_partition as `partition`, d.record_offset as `offset`, d.record_key as `key`,
-           d.payload, d.envelope
-      from json_table(coalesce(chosen, '[]'), '$[*]' columns (
-               lane char(32) character set ascii path '$[0]', position bigint path '$[1]',
-               attempts int path '$[2]', n int path '$[3]')) c
-           straight_join outbox_inbox_deferred d force index (primary)
-        on d.consumer = p_consumer and d.lane = unhex(c.lane) and d.position = c.position
-     where d.attempts = c.attempts and not d.blocked
-     order by c.n, c.position;
-    commit and no chain no release;
-    call outbox_inbox_leave(saved);
-end$$
-
 -- Whether a fetch could return or change anything. An idle one must take no lock.
 create procedure if not exists outbox_inbox_fetch_has_work(
     p_consumer varbinary(63), p_run binary(16), me varbinary(512), out has_work bool)
@@ -170,7 +120,8 @@ begin
               from (select f.lane, f.head, f.size,
                            retries + sum(f.size) over (order by f.since, f.ready_at, f.lane
                                                        rows unbounded preceding) as through
-                      from (select lane, head, since, ready_at, least(tail - head + 1, depth) as size
+                      from (select lane, head, since, ready_at,
+                                   least(tail - head + 1, depth) as size
                               from outbox_inbox_lane force index (turn)
                              where consumer = p_consumer and state = 0 and run = ''
                                and (login <> me) is not true
@@ -243,6 +194,58 @@ begin
            set d.due_at = utc_timestamp(6) + interval 2 second
          where j.k = 1 and d.alone;
     end if;
+end$$
+
+-- outbox_inbox_fetch with at most p_lane_rows of a lane. The run's leases then last 5 to 6 s.
+--
+-- A runtime that can call this relies on the whole migration, so it is created last.
+create procedure if not exists outbox_inbox_fetch_lanes(
+    p_consumer longblob, p_run longblob, p_held longblob, p_max_rows bigint, p_lane_rows bigint)
+begin
+    declare room int default least(greatest(p_max_rows, 0), 4096);
+    declare held, stale, lanes, chosen longtext character set ascii;
+    declare me varbinary(512);
+    declare saved varbinary(64);
+    declare has_work bool default true;
+    declare exit handler for sqlexception begin call outbox_inbox_abort(saved); resignal; end;
+    call outbox_check_consumer(p_consumer);
+    if (p_run is not null and p_max_rows >= 0 and p_lane_rows >= 1) is not true then
+        call outbox_reject(
+            'invalid run or count. Hint: max_rows must be 0 or more, and lane_rows 1 or more');
+    end if;
+    call outbox_parse_id('run', p_run);
+    call outbox_inbox_login(me);
+    call outbox_inbox_enter(10, saved);
+    call outbox_inbox_split('held', p_held, held);
+    if room > 0 then
+        call outbox_inbox_stale_lanes(p_consumer, 16, stale);
+    end if;
+    if held is null and stale is null then
+        call outbox_inbox_fetch_has_work(p_consumer, p_run, me, has_work);
+    end if;
+    if has_work then
+        call outbox_inbox_fetch_refresh(p_consumer, p_run, held, stale);
+        if room > 0 then
+            call outbox_inbox_fetch_choose(p_consumer, me, room, least(p_lane_rows, room), lanes);
+        end if;
+        if lanes is not null then
+            call outbox_inbox_fetch_lease(p_consumer, p_run, me, lanes, chosen);
+        end if;
+        -- The rows are sent after the commit, so that the caller can claim them at once.
+        call outbox_inbox_restart();
+    end if;
+    select lower(hex(concat(d.message_id, d.copy, d.lane))) as reference, d.attempts, d.alone,
+           d.record_partition as `partition`, d.record_offset as `offset`, d.record_key as `key`,
+           d.payload, d.envelope
+      from json_table(coalesce(chosen, '[]'), '$[*]' columns (
+               lane char(32) character set ascii path '$[0]', position bigint path '$[1]',
+               attempts int path '$[2]', n int path '$[3]')) c
+           straight_join outbox_inbox_deferred d force index (primary)
+        on d.consumer = p_consumer and d.lane = unhex(c.lane) and d.position = c.position
+     where d.attempts = c.attempts and not d.blocked
+     order by c.n, c.position;
+    commit and no chain no release;
+    call outbox_inbox_leave(saved);
 end$$
 
 delimiter ;
