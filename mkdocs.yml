@@ -34,7 +34,6 @@ nav:
       - decisions.md
   - Clients:
       - clients/README.md
-      - clients/contract.md
       - clients/testing.md
       - clients/python.md
       - clients/typescript.md
@@ -52,8 +51,6 @@ nav:
       - guides/mysql.md
       - guides/many-databases.md
       - guides/capture.md
-      - guides/consumer.md
-      - guides/consumer-scaling.md
       - guides/idempotency.md
       - guides/celery.md
       - guides/prepared.md
@@ -102,6 +99,7 @@ nav:
       - bundled-broker/file-formats.md
 # One-line pointers. Released SQL names these files, so they must exist in the repository.
 not_in_nav: |
+  /guides/consumer.md
   /guides/enqueue-once.md
   /guides/large-payloads.md
   /internals/consumers.md
@@ -119,7 +117,9 @@ plugins:
         bundled-broker/README.md: brokers/log.md
         bundled-broker/log.md: README.md#internals
         bundled-broker/transactions.md: README.md#internals
+        clients/contract.md: guides/handlers.md
         guides/avro.md: guides/message-formats.md
+        guides/consumer-scaling.md: brokers/log.md
         guides/failures.md: guides/states.md
         guides/from-debezium.md: guides/capture.md
         guides/request-reply.md: guides/timers.md
