@@ -16,14 +16,14 @@ import (
 	"github.com/riverqueue/river"
 	"github.com/riverqueue/river/riverdriver/riverpgxv5"
 	"github.com/riverqueue/river/rivermigrate"
-
-	"commitsend/consumer"
-	"commitsend/pgxoutbox"
 )
 
 const (
 	one  = "insert into effect (n) values ($1)"
 	many = "insert into effect (n) select unnest($1::int[])"
+
+	callTime = 100 * time.Millisecond
+	slowTime = 500 * time.Millisecond
 )
 
 type event struct {
@@ -39,6 +39,8 @@ func main() {
 	defer stop()
 	connect := func() *pgxpool.Pool { return must(pgxpool.New(ctx, url+"?pool_max_conns=16")) }
 	switch {
+	case strings.HasPrefix(url, "mysql:"):
+		check(workOursOnMySQL(ctx, url, parameters[1]))
 	case system == "ours":
 		check(workOurs(ctx, connect(), parameters[0]))
 	case step == "work":
@@ -50,33 +52,16 @@ func main() {
 	}
 }
 
-func workOurs(ctx context.Context, pool *pgxpool.Pool, mode string) error {
-	inbox, config := pgxoutbox.NewInbox(pool), consumer.Config{Name: "bench", Workers: 8}
-	number := func(message consumer.Message) int {
-		var e event
-		check(message.JSON(&e))
-		return e.N
-	}
-	if mode != "batch" {
-		return consumer.Run(ctx, inbox, nil, config, func(ctx context.Context, tx pgx.Tx, m consumer.Message) error {
-			_, err := tx.Exec(ctx, one, number(m))
-			return err
-		})
-	}
-	return consumer.RunBatch(ctx, inbox, nil, config,
-		func(ctx context.Context, tx pgx.Tx, messages []consumer.Message) error {
-			numbers := make([]int, len(messages))
-			for i, m := range messages {
-				numbers[i] = number(m)
-			}
-			_, err := tx.Exec(ctx, many, numbers)
-			return err
-		})
-}
-
 func workRiver(ctx context.Context, own, handlers *pgxpool.Pool, mode string) error {
 	workers := river.NewWorkers()
 	river.AddWorker(workers, river.WorkFunc(func(ctx context.Context, job *river.Job[event]) error {
+		if strings.HasPrefix(mode, "call") {
+			time.Sleep(callTime)
+		}
+		if mode == "call" {
+			_, err := handlers.Exec(ctx, one, job.Args.N)
+			return err
+		}
 		return pgx.BeginFunc(ctx, handlers, func(tx pgx.Tx) error {
 			if _, err := tx.Exec(ctx, one, job.Args.N); err != nil {
 				return err

@@ -11,11 +11,41 @@ const MANY = "insert into effect (n) select unnest($1::int[])";
 const QUEUE = "bench";
 const PAD = "x".repeat(280);
 const KEYS = 4000;
+const CALL_MS = 100;
+const SLOW_MS = 500;
 
 const [system, url, step, ...parameters] = process.argv.slice(2);
 const pool = new pg.Pool({ connectionString: url, max: 16 });
 const keyOf = (n) => `k${n % KEYS}`;
 const forBoss = (client) => ({ executeSql: (text, values) => client.query(text, values) });
+const write = (message, client) => client.query(ONE, [message.json().n]);
+
+const OUR_MODES = {
+  single: { workers: 8, handler: write },
+  latency: { workers: 8, handler: write },
+  batch: {
+    workers: 8,
+    batchHandler: (messages, tx) => tx.query(MANY, [messages.map((m) => m.json().n)]),
+  },
+  slow: {
+    workers: 4,
+    instance: String(process.pid),
+    handler: (message, tx) => write(message, tx).then(() => setTimeout(SLOW_MS)),
+  },
+  call: {
+    transactional: false,
+    workers: 500,
+    connections: 2,
+    handler: (message) => setTimeout(CALL_MS).then(() => write(message, pool)),
+  },
+  "call-closing": {
+    transactional: false,
+    workers: 500,
+    connections: 14,
+    handler: (message, delivery) =>
+      setTimeout(CALL_MS).then(() => delivery.transaction((tx) => write(message, tx))),
+  },
+};
 
 const ours = {
   async sender() {
@@ -26,11 +56,7 @@ const ours = {
       );
   },
   async work(mode, signal) {
-    const handler =
-      mode === "batch"
-        ? { batchHandler: (messages, tx) => tx.query(MANY, [messages.map((m) => m.json().n)]) }
-        : { handler: (message, tx) => tx.query(ONE, [message.json().n]) };
-    await consume({ name: QUEUE, database: database(pool), workers: 8, signal, ...handler });
+    await consume({ name: QUEUE, database: database(pool), signal, ...OUR_MODES[mode] });
   },
 };
 
@@ -48,7 +74,7 @@ const pgBoss = {
     const job = (n) => ({ data: { n, pad: PAD }, ...(ordered && { singletonKey: keyOf(n) }) });
     return (client, numbers) => boss.insert(QUEUE, numbers.map(job), { db: forBoss(client) });
   },
-  // Every mode fetches 256 jobs at a time, without a pause while more wait. A notification wakes
+  // Every mode fetches many jobs at a time, without a pause while more wait. A notification wakes
   // an idle worker, and 0.5 s is the shortest poll that pg-boss allows.
   async work(mode, signal) {
     const boss = await startBoss({ useListenNotify: true });
@@ -59,9 +85,10 @@ const pgBoss = {
       pollingIntervalSeconds: 0.5,
       notifyPollingIntervalSeconds: 0.5,
       transactional: mode === "batch",
+      // Some batches wait for their calls while others write.
+      ...(mode.startsWith("call") && { batchSize: 100, localConcurrency: 5 }),
     };
-    await boss.work(QUEUE, options, async (jobs, tx) => {
-      if (mode === "batch") return void (await tx.executeSql(MANY, [jobs.map((j) => j.data.n)]));
+    const completeEach = async (jobs) => {
       const client = await pool.connect();
       for (const job of jobs) {
         await client.query("begin");
@@ -70,6 +97,15 @@ const pgBoss = {
         await client.query("commit");
       }
       client.release();
+    };
+    const call = async (job) => {
+      await setTimeout(CALL_MS);
+      await (mode === "call" ? pool.query(ONE, [job.data.n]) : completeEach([job]));
+    };
+    await boss.work(QUEUE, options, async (jobs, tx) => {
+      if (mode === "batch") await tx.executeSql(MANY, [jobs.map((j) => j.data.n)]);
+      else if (mode.startsWith("call")) await Promise.all(jobs.map(call));
+      else await completeEach(jobs);
     });
     if (!signal.aborted) await once(signal, "abort");
   },
