@@ -1,6 +1,6 @@
 """Consumers without a broker, with our relay, beside pg-boss and River on the same PostgreSQL.
 
-Prints a table, and then one line of JSON. All rows take about 20 minutes. A missed target is
+Prints a table, and then one line of JSON. All rows take about 40 minutes. A missed target is
 reported, and does not change the exit status. It needs Linux, PostgreSQL, npm and Go.
 """
 
@@ -11,16 +11,21 @@ import sys
 from dataclasses import asdict, replace
 from pathlib import Path
 
-from install import ROOT, install
+from install import ROOT, install, install_release
 from measure import SMOKE, Bench, Sizes, note
 from rig import BenchmarkError, postgres
 from rows import ROWS, Line, Results
+
+# The option that a row needs. Without it, the default leaves the row out.
+NEEDS = {"release": "baseline", "kills-mysql": "mysqld"}
 
 
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="cargo xtask bench handlers", description=__doc__)
     parser.add_argument("rows", nargs="*", metavar="ROW", help=f"{', '.join(ROWS)}; default: all")
     parser.add_argument("--binary", type=Path, required=True, help="the outbox binary")
+    parser.add_argument("--baseline", type=Path, help="the binary of 1.1.0, for `release`")
+    parser.add_argument("--mysqld", type=Path, help="with `mysql` beside it, for `kills-mysql`")
     parser.add_argument("--runs", type=int, help="runs for each median; default: 3")
     parser.add_argument("--ours", action="store_true", help="leave out the peers")
     parser.add_argument("--smoke", action="store_true", help="tiny sizes, to test the benchmark")
@@ -35,6 +40,17 @@ def arguments() -> argparse.Namespace:
         parser.error("--runs must be at least 1")
     if not given.binary.is_file():
         parser.error(f"{given.binary} is not a file. Hint: run `cargo build --release`")
+    rows = dict.fromkeys(given.rows or ROWS)
+    for row, option in NEEDS.items():
+        path = getattr(given, option)
+        if path and not path.is_file():
+            parser.error(f"--{option}: {path} is not a file")
+        if not path and row in given.rows:
+            parser.error(f"the row {row} needs --{option}")
+        if not path and row in rows:
+            note(f"leaving out the row {row}, which needs --{option}")
+            del rows[row]
+    given.rows = list(rows)
     return given
 
 
@@ -65,12 +81,15 @@ def main() -> None:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     sizes = SMOKE if given.smoke else Sizes()
     sizes = replace(sizes, runs=given.runs or sizes.runs)
-    lines = [line for row in dict.fromkeys(given.rows or ROWS) for line in ROWS[row]]
+    lines = [line for row in given.rows for line in ROWS[row]]
     cases = dict.fromkeys(case for line in lines for case in line.cases())
     note("building the workers")
     programs = install(given.binary.resolve(), given.workers.resolve())
+    released = None
+    if "release" in given.rows:
+        released = install_release(given.baseline.resolve(), given.workers.resolve())
     with postgres() as server:
-        bench = Bench(programs, server, sizes)
+        bench = Bench(programs, released, server, given.mysqld and given.mysqld.resolve(), sizes)
         bench.measure([case for case in cases if case.side.is_ours or not given.ours])
     table, rows = report(lines, bench.results)
     if not given.json:

@@ -12,6 +12,14 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[2]
 # `cargo xtask` keeps the proxy variables under this prefix.
 SAVED = "OUTBOX_TEST_SAVED_"
+BUILD_ENVIRONMENT = {
+    **os.environ,
+    **{k.removeprefix(SAVED): v for k, v in os.environ.items() if k.startswith(SAVED)},
+    "GOWORK": "off",
+}
+TYPESCRIPT_TOOLS = ROOT / "clients/typescript/node_modules"
+# Release 1.1.0, and where it has this benchmark.
+RELEASE, RELEASED_WORKERS = "4e6f7fa2", "xtask/bench/handlers"
 
 
 @dataclass(frozen=True)
@@ -22,22 +30,42 @@ class Programs:
 
 
 def install(outbox: Path, directory: Path) -> Programs:
-    saved = {k.removeprefix(SAVED): v for k, v in os.environ.items() if k.startswith(SAVED)}
-    environment = {**os.environ, **saved, "GOWORK": "off"}
-    modules = directory / "node_modules"
-    lock, installed = HERE / "node/package-lock.json", modules / ".installed-lock"
+    lock, installed = HERE / "node/package-lock.json", directory / "node_modules/.installed-lock"
     shutil.copytree(HERE / "node", directory, dirs_exist_ok=True)
     if not (installed.exists() and filecmp.cmp(lock, installed, shallow=False)):
-        run(["npm", "ci", "--ignore-scripts", "--no-audit"], cwd=directory, env=environment)
+        run(["npm", "ci", "--ignore-scripts", "--no-audit"], cwd=directory, env=BUILD_ENVIRONMENT)
         shutil.copy(lock, installed)
+    if not TYPESCRIPT_TOOLS.exists():
+        run([TYPESCRIPT_TOOLS.with_name("check"), "build"], env=BUILD_ENVIRONMENT)
+    build(ROOT, HERE, directory)
+    return programs(outbox, directory, directory)
 
-    package, copy = ROOT / "clients/typescript", modules / "commitsend"
-    run([package / "check", "build"], env=environment)
+
+def install_release(outbox: Path, directory: Path) -> Programs:
+    """Builds the release's own workers, below the libraries that `install` put in `directory`."""
+    tree = directory / RELEASE
+    if not (tree / "worker").exists():
+        shutil.rmtree(tree, ignore_errors=True)
+        tree.mkdir()
+        sources = ["clients/go", "clients/typescript", RELEASED_WORKERS]
+        run(["git", "archive", "--output", tree / "sources.tar", RELEASE, *sources], cwd=ROOT)
+        run(["tar", "-xf", "sources.tar"], cwd=tree)
+        (tree / "clients/typescript/node_modules").symlink_to(TYPESCRIPT_TOOLS)
+        build(tree, tree / RELEASED_WORKERS, tree)
+    return programs(outbox, directory, tree)
+
+
+def build(tree: Path, workers: Path, target: Path) -> None:
+    package, copy = tree / "clients/typescript", target / "node_modules/commitsend"
     shutil.rmtree(copy, ignore_errors=True)
-    shutil.copytree(package / "dist", copy / "dist")
+    run([TYPESCRIPT_TOOLS / ".bin/tsc", "--noCheck", "--outDir", copy / "dist"], cwd=package)
     shutil.copy(package / "package.json", copy)
+    shutil.copy(workers / "node/worker.mjs", target)
+    command: Command = ["go", "build", "-buildvcs=false", "-o", target / "worker", "."]
+    run(command, cwd=workers / "go", env=BUILD_ENVIRONMENT)
 
-    worker = directory / "worker"
-    run(["go", "build", "-buildvcs=false", "-o", worker, "."], cwd=HERE / "go", env=environment)
-    # pg-boss needs Node.js 22, so both TypeScript sides run on the pinned one.
-    return Programs(outbox, [modules / ".bin/node", directory / "worker.mjs"], [worker])
+
+def programs(outbox: Path, libraries: Path, workers: Path) -> Programs:
+    # pg-boss needs Node.js 22, so every TypeScript side runs on the pinned one.
+    node = libraries / "node_modules/.bin/node"
+    return Programs(outbox, [node, workers / "worker.mjs"], [workers / "worker"])

@@ -7,14 +7,33 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Literal
 
+import fleet
 from install import Programs
-from rig import BenchmarkError, Child, Postgres, child, run, until
+from rig import BenchmarkError, Postgres, child, mysql, run
 from sides import Mode, Queue, Side
 
-# `unheld` is `plain`, measured in turns with `held`.
-Condition = Literal["plain", "million", "blocked", "held", "unheld"]
+Condition = Literal[
+    "plain",
+    "million",
+    "blocked",
+    "held",
+    # `plain`, measured in turns with `held`.
+    "unheld",
+    # The run lasts until the backlog is empty. A relay may append far ahead of its consumer, and a
+    # run of a fixed time would pay for messages that it does not count.
+    "drained",
+    "small",
+    "tenfold",
+    # These are in fleet.py.
+    "one-process",
+    "three-processes",
+    "hot-key",
+    "kills",
+    "kills-mysql",
+]
 Figures = dict[str, float]
 
 LATENCY_RATE = 100
@@ -34,6 +53,8 @@ select count(*), percentile_disc(0.5) within group (order by ms),
   from (select extract(epoch from effect.at - sent.at) * 1000 as ms
           from sent join effect using (n) where n >= {first}) latency
 """
+# Multiples of `Sizes.drained_backlog`, so that each mode's run takes about as long.
+DRAINED_SCALE = {"batch": 8, "call": 2}
 IDLE_POLL = "select * from outbox.inbox_fetch('bench', md5('run')::uuid, '', 256);"
 
 
@@ -47,9 +68,15 @@ class Sizes:
     batch_backlog: int = 100_000
     large_backlog: int = 1_000_000
     blocked_keys: int = 100_000
+    drained_backlog: int = 7000
+    small_backlog: int = 20_000
+    burst: int = 96
+    hot_backlog: int = 100_000
+    kills_backlog: int = 40_000
+    recovery_seconds: int = 60
 
 
-SMOKE = Sizes(1, 1, 1, 3, 3000, 5000, 10_000, 1000)
+SMOKE = Sizes(1, 1, 1, 3, 3000, 5000, 10_000, 1000, 300, 500, 12, 1000, 2000, 1)
 
 
 @dataclass(frozen=True)
@@ -64,10 +91,18 @@ def note(text: str) -> None:
 
 
 class Bench:
-    def __init__(self, programs: Programs, server: Postgres, sizes: Sizes) -> None:
+    def __init__(
+        self,
+        programs: Programs,
+        released: Programs | None,
+        server: Postgres,
+        mysqld: Path | None,
+        sizes: Sizes,
+    ) -> None:
+        self.released, self.mysqld = released, mysqld
         self.programs, self.server, self.sizes = programs, server, sizes
         self.results: defaultdict[Case, list[Figures]] = defaultdict(list)
-        self.templates: dict[tuple[str, int, bool], str] = {}
+        self.templates: dict[tuple[str, bool, int, bool], str] = {}
         self.aged: dict[Side, Queue] = {}
         # The messages of each aged queue so far.
         self.sent: dict[Side, int] = {}
@@ -75,24 +110,57 @@ class Bench:
 
     def measure(self, cases: Sequence[Case]) -> None:
         later = [case for case in cases if case.condition in ("held", "unheld")]
-        self.take_turns([case for case in cases if case not in later])
+        kills = [case for case in cases if case.condition in ("kills", "kills-mysql")]
+        self.take_turns([case for case in cases if case not in later + kills])
+        for case in kills:
+            self.kills(case)
         if later:
             with self.ageing([case.side for case in later if case.condition == "held"]):
                 self.take_turns(later)
 
     def take_turns(self, cases: Sequence[Case]) -> None:
-        for turn in range(1, self.sizes.runs + 1):
+        for _ in range(self.sizes.runs):
             for case in cases:
                 with self.queue_for(case) as queue:
-                    if case.mode == "idle":
-                        figures = self.idle_poll(queue)
-                    elif case.mode == "latency":
-                        figures = self.latency(queue)
-                    else:
-                        figures = self.drain(queue, case.mode)
-                self.results[case].append(figures)
-                shown = ", ".join(f"{name} {value:,.1f}" for name, value in figures.items())
-                note(f"run {turn}: {case.side.title}, {case.mode}, {case.condition}: {shown}")
+                    self.add(case, self.run_once(case, queue))
+
+    def add(self, case: Case, figures: Figures) -> None:
+        self.results[case].append(figures)
+        shown = ", ".join(f"{name} {value:,.1f}" for name, value in figures.items())
+        turn = len(self.results[case])
+        note(f"run {turn}: {case.side.title}, {case.mode}, {case.condition}: {shown}")
+
+    def run_once(self, case: Case, queue: Queue) -> Figures:
+        if case.mode == "idle":
+            return self.idle_poll(queue)
+        if case.mode == "latency":
+            return self.latency(queue)
+        if case.condition == "hot-key":
+            return fleet.hot_key(queue, self.sizes.hot_backlog)
+        if case.condition in ("one-process", "three-processes"):
+            return fleet.burst(queue, self.sizes.burst, 1 if case.condition == "one-process" else 3)
+        if case.condition == "drained":
+            with queue.working(case.mode) as children:
+                return {"rate": queue.rate_of_all(self.backlog(case), children)}
+        return self.drain(queue, case.mode)
+
+    def kills(self, case: Case) -> None:
+        sizes = self.sizes
+        with ExitStack() as servers:
+            queues = [self.queue(case.side, self.server.create()) for _ in range(sizes.runs)]
+            if case.condition == "kills-mysql":
+                assert self.mysqld
+                server = servers.enter_context(mysql(self.mysqld))
+                queues = [servers.enter_context(fleet.with_broker(each, server)) for each in queues]
+            for queue in queues:
+                queue.create()
+            for figures in fleet.kills(queues, sizes.kills_backlog, sizes.recovery_seconds):
+                self.add(case, figures)
+
+    def queue(self, side: Side, database: str) -> Queue:
+        programs = self.released if side.is_released else self.programs
+        assert programs
+        return Queue(programs, self.server, side, database)
 
     @contextmanager
     def queue_for(self, case: Case) -> Iterator[Queue]:
@@ -100,23 +168,30 @@ class Bench:
             yield self.refilled(self.aged[case.side])
             return
         database = self.server.create(self.template(case))
-        queue = Queue(self.programs, self.server, case.side, database)
+        queue = self.queue(case.side, database)
         queue.adopt()
         yield queue
         self.server.drop(database)
 
+    def backlog(self, case: Case) -> int:
+        sizes = self.sizes
+        if case.mode in ("latency", "slow"):
+            return 0
+        usual = sizes.batch_backlog if case.mode == "batch" else sizes.single_backlog
+        return {
+            "million": sizes.large_backlog,
+            # Blocking the keys takes long, so all modes share one template.
+            "blocked": sizes.batch_backlog,
+            "drained": sizes.drained_backlog * DRAINED_SCALE.get(case.mode, 1),
+            "small": sizes.small_backlog,
+            "tenfold": 10 * sizes.small_backlog,
+        }.get(case.condition, usual)
+
     def template(self, case: Case) -> str:
         """Returns a database with the case's backlog, which each run copies."""
         sizes, blocked = self.sizes, case.condition == "blocked"
-        backlog = sizes.batch_backlog if case.mode == "batch" else sizes.single_backlog
-        if case.mode == "latency":
-            backlog = 0
-        elif case.condition == "million":
-            backlog = sizes.large_backlog
-        elif blocked:
-            # Blocking the keys takes long, so all modes share one template.
-            backlog = sizes.batch_backlog
-        key = (case.side.system, backlog, blocked)
+        backlog = self.backlog(case)
+        key = (case.side.system, case.side.is_released, backlog, blocked)
         if key not in self.templates:
             note(f"filling {case.side.system}: {backlog:,} messages{', blocked keys' * blocked}")
             queue = self.new_queue(case.side)
@@ -127,7 +202,7 @@ class Bench:
         return self.templates[key]
 
     def new_queue(self, side: Side) -> Queue:
-        queue = Queue(self.programs, self.server, side, self.server.create())
+        queue = self.queue(side, self.server.create())
         queue.create()
         return queue
 
@@ -152,7 +227,7 @@ class Bench:
                     running.append((queue, children))
                 time.sleep(self.sizes.held_seconds)
                 for queue, children in running:
-                    self.await_effects(queue, count, children, self.sizes.held_seconds + 60)
+                    queue.await_effects(count, children, self.sizes.held_seconds + 60)
             self.sent, self.applied = dict.fromkeys(sides, count), dict.fromkeys(sides, 0)
             yield
 
@@ -169,7 +244,7 @@ class Bench:
     def drain(self, queue: Queue, mode: Mode) -> Figures:
         self.server.sql(queue.database, "truncate effect; checkpoint")
         with queue.working(mode) as children:
-            self.await_effects(queue, 1, children)
+            queue.await_effects(1, children)
             time.sleep(self.sizes.drain_seconds)
             for each in children:
                 each.check()
@@ -187,9 +262,9 @@ class Bench:
         warm_up, count = LATENCY_RATE, LATENCY_RATE * self.sizes.latency_seconds
         with queue.working("latency") as children:
             run(queue.sender(-1, 1, 0, 1))
-            self.await_effects(queue, 1, children)
+            queue.await_effects(1, children)
             run(queue.sender(0, warm_up + count, LATENCY_RATE, 1))
-            self.await_effects(queue, 1 + warm_up + count, children)
+            queue.await_effects(1 + warm_up + count, children)
         applied, p50, p99 = self.server.numbers(queue.database, LATENCY.format(first=warm_up))
         if applied != count:
             raise BenchmarkError(f"{queue.side.title} applied {applied:.0f} of {count} messages")
@@ -200,16 +275,3 @@ class Bench:
         script = f"{IDLE_POLL * 10} explain (analyze, buffers, format json) {IDLE_POLL}"
         plan = json.loads(self.server.sql(queue.database, script))[0]["Plan"]
         return {"buffers": plan["Shared Hit Blocks"] + plan["Shared Read Blocks"]}
-
-    def await_effects(
-        self, queue: Queue, count: int, children: Sequence[Child], seconds: float = 60
-    ) -> None:
-        def reached() -> bool:
-            for each in children:
-                each.check()
-            query = f"select count(*) from (select from effect limit {count}) first"
-            return self.server.numbers(queue.database, query)[0] == count
-
-        if not until(reached, seconds):
-            logs = "\n".join(each.log.read_text()[-2000:] for each in children)
-            raise BenchmarkError(f"{queue.side.title} did not apply {count:,} messages:\n{logs}")

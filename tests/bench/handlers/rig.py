@@ -1,4 +1,4 @@
-"""A PostgreSQL server and child processes, on loopback and in a temporary directory."""
+"""Database servers and child processes, on loopback and in a temporary directory."""
 
 import os
 import re
@@ -16,7 +16,7 @@ from typing import Any
 Command = Sequence[str | Path]
 
 # The user's settings must not change what is measured, or where it connects.
-ENVIRONMENT = {k: v for k, v in os.environ.items() if not k.startswith(("OUTBOX_", "PG"))}
+ENVIRONMENT = {k: v for k, v in os.environ.items() if not k.startswith(("OUTBOX_", "PG", "MYSQL_"))}
 ENVIRONMENT["AWS_EC2_METADATA_DISABLED"] = "true"
 SETTINGS = ["fsync=on", "shared_buffers=1GB", "max_wal_size=4GB", "max_connections=300"]
 
@@ -34,13 +34,18 @@ def run(command: Command, **options: Any) -> str:
     return str(done.stdout).strip()
 
 
-def until(reached: Callable[[], bool], seconds: float) -> bool:
+def until(reached: Callable[[], bool], seconds: float, pause: float = 0.2) -> bool:
     deadline = time.monotonic() + seconds
     while not reached():
         if time.monotonic() > deadline:
             return False
-        time.sleep(0.2)
+        time.sleep(pause)
     return True
+
+
+def free_port() -> int:
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        return int(free.getsockname()[1])
 
 
 class Child:
@@ -148,8 +153,7 @@ def postgres() -> Iterator[Postgres]:
         data = ["-D", str(directory / "data")]
         options = ["-U", "postgres", "-A", "trust", "-E", "UTF8", "--locale=C", "--no-sync"]
         run([programs / "initdb", *data, *options], cwd=directory, **owner)
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            port = free.getsockname()[1]
+        port = free_port()
         address = ["listen_addresses=127.0.0.1", f"port={port}", "unix_socket_directories="]
         command: Command = [programs / "postgres", *data, *(f"--{s}" for s in address + SETTINGS)]
         with child(command, directory, signal.SIGQUIT, **owner) as server:
@@ -157,3 +161,35 @@ def postgres() -> Iterator[Postgres]:
             if not until(lambda: subprocess.run(ready, env=ENVIRONMENT).returncode == 0, 60):
                 raise BenchmarkError(f"PostgreSQL did not start:\n{server.log.read_text()}")
             yield Postgres(programs, port, directory)
+
+
+class MySql:
+    def __init__(self, mysqld: Path, port: int) -> None:
+        self.port = port
+        login = ["-h", "127.0.0.1", "-P", str(port), "-u", "root"]
+        self.client: Command = [mysqld.with_name("mysql"), "--no-defaults", "-BN", *login]
+
+    def url(self, database: str) -> str:
+        return f"mysql://root@127.0.0.1:{self.port}/{database}"
+
+    def sql(self, database: str, script: str) -> str:
+        return run([*self.client, database], input=script)
+
+    def numbers(self, database: str, query: str) -> list[float]:
+        return [float(value) for value in self.sql(database, query).split()]
+
+
+@contextmanager
+def mysql(mysqld: Path) -> Iterator[MySql]:
+    """By default, MySQL syncs its redo log and its binary log at each commit."""
+    with tempfile.TemporaryDirectory(prefix="outbox-bench-") as name:
+        port = free_port()
+        settings = [f"datadir={name}/data", f"socket={name}/socket", "innodb-buffer-pool-size=1G"]
+        settings += ["bind-address=127.0.0.1", f"port={port}", "mysqlx=OFF"]
+        settings += ["user=root"] if os.getuid() == 0 else []
+        command: Command = [mysqld, "--no-defaults", *(f"--{s}" for s in settings)]
+        run([*command, "--initialize-insecure"])
+        with child(command, Path(name), signal.SIGKILL) as server:
+            if not until(lambda: "ready for connections" in server.log.read_text(), 60):
+                raise BenchmarkError(f"MySQL did not start:\n{server.log.read_text()}")
+            yield MySql(mysqld, port)

@@ -88,6 +88,50 @@ def held(ours: Side, peer: Side) -> list[Line]:
     ]
 
 
+def drained(what: str, mode: Mode, ours: Side, other: Side, min_ratio: float) -> Line:
+    values = Value(Case(ours, mode, "drained")), Value(Case(other, mode, "drained"))
+    return Line(f"{what}, messages/s: {ours.title} against {other.title}", *values, min_ratio)
+
+
+def calls(ours: Side, peer: Side) -> list[Line]:
+    return [
+        drained("A call of 100 ms, then a write through the pool", "call", ours, peer, 1.2),
+        drained("A call of 100 ms, then a closing transaction", "call-closing", ours, peer, 1.2),
+    ]
+
+
+def against_release(ours: Side) -> list[Line]:
+    released = replace(ours, title=f"{ours.title} 1.1.0", is_released=True)
+    return [
+        drained("A transaction each", "single", ours, released, 0.95),
+        drained("In batches", "batch", ours, released, 0.95),
+    ]
+
+
+def burst(ours: Side) -> Line:
+    title = f"A burst of slow messages, three processes against one, messages/s: {ours.title}"
+    three, one = Case(ours, "slow", "three-processes"), Case(ours, "slow", "one-process")
+    return Line(title, Value(three), Value(one), 2.7)
+
+
+def hot_key(when: str, figure: str) -> Line:
+    title = f"Another key's wait {when} 100,000 messages of one key, against before, in s: Go"
+    case = Case(GO, "slow", "hot-key")
+    return Line(title, Value(case, figure), Value(case, "before"), max_value=2)
+
+
+def kills(where: str, condition: Condition) -> Line:
+    title = f"Batches a minute after two kills, against before, messages/s: Go, {where}"
+    case = Case(GO, "batch", condition)
+    return Line(title, Value(case, "after"), Value(case, "before"), 0.8)
+
+
+def memory(ours: Side, mode: Mode) -> Line:
+    title = f"With ten times the backlog, consumer's MiB: {ours.title}, {mode}"
+    large, small = Case(ours, mode, "tenfold"), Case(ours, mode, "small")
+    return Line(title, Value(large, "consumer_mib"), Value(small, "consumer_mib"), max_ratio=1.2)
+
+
 PAIRS = ((TYPESCRIPT, PG_BOSS), (GO, RIVER))
 ROWS = {
     "drain": [
@@ -120,4 +164,11 @@ ROWS = {
         )
     ],
     "transaction": [line for ours, peer in PAIRS for line in held(ours, peer)],
+    "calls": [line for ours, peer in PAIRS for line in calls(ours, peer)],
+    "burst": [burst(TYPESCRIPT), burst(GO)],
+    "hot-key": [hot_key("beside", "beside"), hot_key("directly after", "after")],
+    "kills": [kills("without a broker", "kills")],
+    "kills-mysql": [kills("from a broker on MySQL", "kills-mysql")],
+    "release": [*against_release(TYPESCRIPT), *against_release(GO)],
+    "memory": [memory(TYPESCRIPT, "single"), memory(GO, "call-closing")],
 }

@@ -9,23 +9,32 @@ Both workers take the same arguments:
     SYSTEM URL work single|batch|latency
         Runs until SIGTERM. The handler writes each number to `effect`, in the transaction that
         completes the message. `latency` is `single`, with the peers tuned for that.
+    SYSTEM URL work call|call-closing
+        Runs 500 handlers at once, which wait 100 ms and then write on a pool of 16 connections.
+        With `call` the write commits by itself, and the system completes messages in bulk. With
+        `call-closing` one transaction writes and completes. Only the peers have a second pool.
+    ours URL work slow
+        Runs 4 handlers at once, which wait 500 ms in their transactions.
+
+Go's worker also takes `ours MYSQL_URL work batch KAFKA_URL`.
 """
 
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal
 
 from install import Programs
-from rig import Child, Command, Postgres, child, run
+from rig import BenchmarkError, Child, Command, MySql, Postgres, child, run, until
 
-Mode = Literal["single", "batch", "latency"]
+Mode = Literal["single", "batch", "latency", "call", "call-closing", "slow"]
 
 TABLES = """
 create table sent (n int, at timestamptz default clock_timestamp());
 create table effect (n int, at timestamptz default clock_timestamp());
 """
+MYSQL_TABLE = "create table effect (n int, at datetime(6) default current_timestamp(6))"
 CONFIGURATION = """
 [store]
 url = "{url}"
@@ -33,7 +42,7 @@ url = "{url}"
 [[destination]]
 name = "bench"
 topics = ["*"]
-broker = "inbox:bench"
+broker = "{broker}"
 """
 # Each key gets a dead letter that blocks it, and a message that waits behind the letter.
 BLOCK_KEYS = """
@@ -61,6 +70,8 @@ class Side:
     title: str
     system: str
     language: Literal["typescript", "go"]
+    # The package, schema and relay are those of 1.1.0.
+    is_released: bool = False
 
     @property
     def is_ours(self) -> bool:
@@ -82,6 +93,9 @@ class Queue:
     server: Postgres
     side: Side
     database: str
+    broker: str = "inbox:bench"
+    # Has the consumer's inbox and effects, in a database of the same name. It needs a broker.
+    mysql: MySql | None = None
 
     def create(self) -> None:
         self.server.sql(self.database, TABLES)
@@ -89,6 +103,11 @@ class Queue:
             run([self.programs.outbox, "migrate"], cwd=self._configured())
         else:
             run(self.sender(0, 0, 0, 1))
+        if self.mysql:
+            self.mysql.sql("mysql", f"create database {self.database}")
+            self.mysql.sql(self.database, MYSQL_TABLE)
+            store = self.mysql.url(self.database)
+            run([self.programs.outbox, "migrate", "--store", store], cwd=self.server.directory)
 
     def adopt(self) -> None:
         """The relay does not deliver from a copy of its store until that is adopted."""
@@ -115,14 +134,54 @@ class Queue:
     def working(self, mode: Mode) -> Iterator[list[Child]]:
         """Runs the consumer, and for our sides also the relay, with its default settings."""
         with ExitStack() as stack:
-            worker = self._worker(self.side.language, "work", mode)
-            children = [stack.enter_context(child(worker, self.server.directory))]
+            children = [stack.enter_context(self.consumer(mode))]
             if self.side.is_ours:
-                relay: Command = [self.programs.outbox, "relay"]
-                children.append(stack.enter_context(child(relay, self._configured())))
+                children.append(stack.enter_context(self.relay()))
             yield children
             for each in children:
                 each.check()
+
+    def consumer(self, mode: Mode) -> AbstractContextManager[Child]:
+        worker = self._worker(self.side.language, "work", mode)
+        if self.mysql:
+            url, kafka = self.mysql.url(self.database), self.broker.replace("log:", "kafka:")
+            worker = [*self.programs.go, "ours", url, "work", mode, kafka]
+        return child(worker, self.server.directory)
+
+    def relay(self) -> AbstractContextManager[Child]:
+        return child([self.programs.outbox, "relay"], self._configured())
+
+    def numbers(self, query: str) -> list[float]:
+        """Returns a row from the consumer's database."""
+        return (self.mysql or self.server).numbers(self.database, query)
+
+    def await_effects(
+        self, count: int, children: Sequence[Child], seconds: float = 60, where: str = "true"
+    ) -> None:
+        def reached() -> bool:
+            for each in children:
+                each.check()
+            query = f"select count(*) from (select 1 from effect where {where} limit {count}) found"
+            return self.numbers(query)[0] == count
+
+        # Counting many rows takes CPU time from what is measured.
+        if not until(reached, seconds, pause=0.2 if count <= 5000 else 1):
+            logs = "\n".join(each.log.read_text()[-2000:] for each in children)
+            raise BenchmarkError(f"{self.side.title} did not apply {count:,} messages:\n{logs}")
+
+    def rate_of_all(self, count: int, children: Sequence[Child]) -> float:
+        """Waits for `count` effects, deletes them, and returns their rate from first to last."""
+        self.await_effects(count, children, 300)
+        span = "extract(epoch from max(at) - min(at))"
+        if self.mysql:
+            span = "timestampdiff(microsecond, min(at), max(at)) / 1e6"
+        applied, distinct, seconds = self.numbers(
+            f"select count(*), count(distinct n), {span} from effect"
+        )
+        if applied != distinct:
+            raise BenchmarkError(f"{self.side.title} applied {applied - distinct:.0f} duplicates")
+        (self.mysql or self.server).sql(self.database, "truncate effect")
+        return applied / seconds
 
     def _worker(self, language: str, *arguments: str) -> Command:
         program = self.programs.go if language == "go" else self.programs.typescript
@@ -132,5 +191,5 @@ class Queue:
         directory = self.server.directory / self.database
         directory.mkdir(exist_ok=True)
         url = self.server.url(self.database)
-        (directory / "outbox.toml").write_text(CONFIGURATION.format(url=url))
+        (directory / "outbox.toml").write_text(CONFIGURATION.format(url=url, broker=self.broker))
         return directory
