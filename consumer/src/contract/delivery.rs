@@ -106,7 +106,16 @@ async fn handle<I: Inbox>(
     tokio::select! {
         biased;
         // Dropping the handler's future is how it learns of both.
-        () = cancelled => None,
+        () = cancelled => {
+            if !state.process.abandon.is_cancelled() && state.process.revoked_warning.allows() {
+                tracing::warn!(
+                    consumer = state.consumer(),
+                    "cancelling handlers, because their lease was not renewed or their partition \
+                     was reassigned; their messages use no attempt"
+                );
+            }
+            None
+        }
         result = timeout(state.applier.attempt_timeout, handling) => {
             Some(result.unwrap_or_else(|_| Err(state.applier.timed_out())))
         }

@@ -39,6 +39,7 @@ pub(crate) struct Process {
     /// Cancels the handlers that are still running when a shutdown times out.
     pub(crate) abandon: CancellationToken,
     pub(crate) full_warning: Throttle,
+    pub(crate) revoked_warning: Throttle,
     /// Those that were logged.
     suspect_limits: Mutex<BTreeSet<u32>>,
     pub(crate) wakeups: Wakeups,
@@ -57,6 +58,7 @@ impl Process {
             lease: Lease::new(),
             abandon: CancellationToken::new(),
             full_warning: Throttle::default(),
+            revoked_warning: Throttle::default(),
             suspect_limits: Mutex::default(),
             wakeups: Wakeups::default(),
         }

@@ -145,7 +145,7 @@ impl Fixture {
 
 #[tokio::test]
 async fn partition_gets_its_share_of_a_buffer_that_another_has_filled() {
-    let mut fixture = Fixture::new(4, 4);
+    let fixture = Fixture::new(4, 4);
     for (number, expected) in [(0, 4), (1, 2)] {
         let mut record = record("orders", "k", "");
         record.partition.partition = number;
