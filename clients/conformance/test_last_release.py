@@ -34,7 +34,7 @@ def tree(repository: str, tmp_path: Path) -> Path:  # noqa: F811
     for directory in TESTS:
         shutil.rmtree(tree / directory)
     run("tar", "-xmf", archive, cwd=tree)
-    for patch in (RELEASES / LAST).glob("*.patch"):
+    for patch in sorted((RELEASES / LAST).glob("*.patch")):
         run("git", "apply", "--unidiff-zero", patch, cwd=tree)
     return tree
 
