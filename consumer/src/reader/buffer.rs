@@ -224,10 +224,12 @@ impl BufferReceiver {
 
     /// The next items, which keep their room. Returns `None` when the reader has ended.
     pub(crate) async fn next_held(&mut self) -> Option<Vec<(Item, Hold)>> {
-        let mut items = Vec::new();
-        let count = self.receiver.recv_many(&mut items, usize::MAX).await;
+        let mut items = vec![self.receiver.recv().await?];
+        // The reader has this lock while it hands out a fetch, whose records should share batches.
+        drop(items[0].0.progress.lock());
+        items.extend(std::iter::from_fn(|| self.receiver.try_recv().ok()));
         self.usage.batch_time.store(IDLE, Ordering::Relaxed);
-        (count > 0).then_some(items)
+        Some(items)
     }
 
     /// Whether the next items are here already.
