@@ -194,6 +194,11 @@ async fn unsafe_settings_are_rejected(flavor: Flavor) {
         "call outbox_inbox_due('c')",
         "call outbox_inbox_fetch('c', uuid(), '', 1)",
         "call outbox_inbox_append('c', 'i', 'd', 1, '[]', null)",
+        "call outbox_inbox_append_lanes('c', 'i', 'd', 1, '[]', null)",
+        "call outbox_inbox_fetch_lanes('c', uuid(), '', 1, 1)",
+        "call outbox_inbox_run_heartbeat('c', 'i', uuid(), 'start', 0, 1000)",
+        "call outbox_inbox_record('c', repeat('1', 96), uuid(), 0, false)",
+        "call outbox_inbox_claim_recorded('c', repeat('1', 96), null, 0)",
         "call outbox_inbox_release('c', null, null)",
         "call outbox_inbox_defer('c', repeat('1', 96), 't', 0, 0, null, '', null, null, '', 0, \
          null, null, null, null, 1, 1, false)",

@@ -33,6 +33,7 @@ mod queue;
 mod reading;
 mod roles;
 mod round_trips;
+mod runs;
 mod sequencer;
 mod timers;
 mod visits;

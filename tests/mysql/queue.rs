@@ -18,26 +18,26 @@ on_each_server! {
     fetch_keeps_the_session_and_skips_a_row_that_is_being_applied,
 }
 
-struct Login(MySqlConnection);
+pub(crate) struct Login(MySqlConnection);
 
 impl Login {
-    async fn new(url: &str) -> Self {
+    pub(crate) async fn new(url: &str) -> Self {
         Self(MySqlConnection::connect(url).await.expect("connect"))
     }
 
-    async fn try_run(&mut self, sql: &str) -> sqlx::Result<Vec<MySqlRow>> {
+    pub(crate) async fn try_run(&mut self, sql: &str) -> sqlx::Result<Vec<MySqlRow>> {
         self.0.fetch_all(AssertSqlSafe(sql.to_owned())).await
     }
 
     /// Returns one column of the rows, as text.
-    async fn column(&mut self, sql: &str, column: usize) -> Vec<String> {
+    pub(crate) async fn column(&mut self, sql: &str, column: usize) -> Vec<String> {
         let rows = self.try_run(sql).await;
         let rows = rows.unwrap_or_else(|error| panic!("{sql}: {error}"));
         let text = |row: &MySqlRow| row.get_unchecked::<Option<String>, _>(column);
         rows.iter().filter_map(text).collect()
     }
 
-    async fn run(&mut self, sql: &str) {
+    pub(crate) async fn run(&mut self, sql: &str) {
         self.column(sql, 0).await;
     }
 
@@ -50,7 +50,7 @@ impl Login {
     }
 
     /// Defers as a process of 1.0.0 does. With an error, the message dies and blocks its key.
-    async fn defer(&mut self, id: u32, key: &str, error: &str) {
+    pub(crate) async fn defer(&mut self, id: u32, key: &str, error: &str) {
         let reference = reference(id, 0, key);
         self.run(&format!(
             "call outbox_inbox_defer('c', {reference}, 't', 0, {id}, '{key}', '{id}', null, '{{}}', \
@@ -59,15 +59,17 @@ impl Login {
         .await;
     }
 
-    async fn reads(&mut self) -> u64 {
-        let counts = self.column("show session status like 'Handler_read%'", 1);
+    /// Returns the sum of the session's status counters whose names match `pattern`.
+    pub(crate) async fn counted(&mut self, pattern: &str) -> u64 {
+        let query = format!("show session status where variable_name regexp '{pattern}'");
+        let counts = self.column(&query, 1);
         let counts = counts.await.into_iter();
         counts.map(|n| n.parse::<u64>().expect("a count")).sum()
     }
 }
 
 /// Returns an expression for a reference.
-fn reference(id: u32, copy: u32, key: &str) -> String {
+pub(crate) fn reference(id: u32, copy: u32, key: &str) -> String {
     format!("concat('{id:032x}{copy:032x}', left(sha2('{key}', 256), 32))")
 }
 
@@ -80,7 +82,7 @@ fn append(id: u32, key: &str) -> String {
     )
 }
 
-async fn inbox_alone(flavor: Flavor) -> (TestDb, Login) {
+pub(crate) async fn inbox_alone(flavor: Flavor) -> (TestDb, Login) {
     let db = TestDb::new(flavor).await;
     let inbox = MySqlInbox::new(db.pool().clone());
     inbox.migrate().await.expect("migrate");
@@ -167,9 +169,9 @@ async fn blocked_keys_are_not_walked_and_one_resent_copy_releases_its_key(flavor
     root.defer(1, "a", "'invalid'").await;
     root.defer(2, "a", "null").await;
     assert!(root.fetch(9).await.is_empty());
-    let before = root.reads().await;
+    let before = root.counted("Handler_read").await;
     assert!(root.fetch(9).await.is_empty());
-    let reads = root.reads().await - before;
+    let reads = root.counted("Handler_read").await - before;
     assert!(reads < KEYS / 4, "an idle fetch read {reads} rows");
     report.run("rollback").await;
 
