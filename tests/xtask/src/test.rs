@@ -45,10 +45,15 @@ pub fn run(words: &[&str]) -> Result<bool> {
         [] => all.all,
         _ => Plan::parse(&all, &selection)?.suites,
     };
-    println!("{:20} CPU minutes  tests", "suite");
+    let mut rows = vec![format!("{:20} CPU minutes  tests\n", "suite")];
     for suite in suites {
-        println!("{:20} {:11}  {}", suite.name, suite.minutes, suite.about);
+        rows.push(format!(
+            "{:20} {:11}  {}\n",
+            suite.name, suite.minutes, suite.about
+        ));
     }
+    // One write, so that `head` cannot close the pipe between two rows.
+    print!("{}", rows.concat());
     Ok(true)
 }
 
