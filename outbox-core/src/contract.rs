@@ -150,7 +150,7 @@ pub trait InboxRuns<Tx: Send>: Send + Sync {
         alone: bool,
     ) -> Result<String, InboxError>;
 
-    /// Like [`InboxContract::claim`], after [`InboxRuns::record`].
+    /// Replaces [`InboxContract::claim`]. `claim.started` is set after [`InboxRuns::record`].
     async fn claim_recorded(
         &self,
         tx: &mut Tx,
