@@ -57,7 +57,8 @@ class AttemptWithoutTransaction(Attempt):
         jobs = [job for job, verdict in self._verdicts.items() if verdict is Verdict.APPLY]
         if not jobs:
             return self._verdicts
-        if batch[0].deferred and not self._parts.queue.has_leases():
+        is_leased = self._parts.queue.has_leases() and not any(job.lease_lost for job in jobs)
+        if batch[0].deferred and not is_leased:
             for job in batch:
                 job.revoke()
                 self._parts.scheduler.drop_followers(job)

@@ -73,6 +73,7 @@ class Job:
     size: int = 0
     # Its partition, channel or lease is lost, and the message will be delivered again.
     revoked: bool = False
+    lease_lost: bool = False  # No later fetch restores it, so the handler must not run.
     # Cancels its running handler. It must not block.
     on_revoke: Callable[[], None] | None = None
 

@@ -138,7 +138,13 @@ class Queue:
             return
         self._leased_at = None
         queued = [job for job in self._scheduler.jobs() if job.deferred]
-        if lost := [job for job in queued if not (job.deferral or job.suspected_commit)]:
+        lost = []
+        for job in queued:
+            job.lease_lost = True
+            # A job with an outcome to store stays, unless its handler is running again.
+            if job.on_revoke or not (job.deferral or job.suspected_commit):
+                lost.append(job)
+        if lost:
             self._scheduler.drop(lost)
             self._state.warn(
                 f"the leases of {len(lost)} messages were not renewed for {_LEASE_SECONDS} s, so "
