@@ -12,6 +12,7 @@ import java.util.concurrent.atomic.AtomicReference;
 
 /** Runs a consumer's transactions, and probes whether the database is available. */
 final class ConsumerDatabase {
+  private static final Duration SLOW_PROBE = Duration.ofSeconds(1);
   private static final Duration PROBE_TIMEOUT = Duration.ofSeconds(10);
   private static final String TRANSACTION_ACTIVE = "25001";
 
@@ -167,14 +168,27 @@ final class ConsumerDatabase {
   }
 
   /** Like {@link #probe}, within the workers' share of the pool. */
-  boolean probeWithPermit() throws InterruptedException {
+  boolean probeWithPermit(Throwable failure) throws InterruptedException {
     pool.acquirePermit();
     try {
       // Hundreds of workers that probed in turn would outlast the outage that made them fail.
-      return (settings.transactional() || !isUnavailable()) && probe();
+      long began = System.nanoTime();
+      boolean works = (settings.transactional() || !isUnavailable()) && probe();
+      // A pool such as HikariCP hides a short outage: it waits until it can connect again.
+      return works && !(isDisconnect(failure) && System.nanoTime() - began > SLOW_PROBE.toNanos());
     } finally {
       pool.releasePermit();
     }
+  }
+
+  private static boolean isDisconnect(Throwable error) {
+    for (int depth = 0; error != null && depth < 32; depth++, error = error.getCause()) {
+      if (error instanceof SQLException e
+          && String.valueOf(e.getSQLState()).matches("08...|57P0[123]")) {
+        return true;
+      }
+    }
+    return false;
   }
 
   /** Returns whether the database works. A missing schema or privilege stops the consumer. */

@@ -46,7 +46,7 @@ final class Failures {
       }
       long millis = Math.min(Math.max(age.toMillis() / 4, 1000), 30_000);
       postpone(attempt, failure, Duration.ofMillis(millis));
-    } else if (!database.probeWithPermit()) {
+    } else if (!database.probeWithPermit(attempt.error)) {
       attempt.handled.forEach(
           job -> settings.warn("message " + job.envelope.id + " used no attempt", attempt.error));
       attempt.jobs.forEach(Job::backOff);
