@@ -139,7 +139,8 @@ class Engine:
             state.warn_rarely(
                 "connections",
                 f"the connection pool is exhausted: all {shared.size} shared connections are in "
-                "use. Hint: raise connections, or make slow calls before the closing transaction",
+                "use. Hint: raise connections and your pool's size, or shorten the closing "
+                "transaction",
             )
         for name, session in self._sessions.items():
             if session.abandon(now):

@@ -42,7 +42,8 @@ def postponement(settings: Settings, state: State, failure: Failure) -> Deferral
     if awaits_deploy(settings, error) and len(failure.ran) == 1:
         age = (datetime.now(UTC) - failure.ran[0].message.time).total_seconds()
         if abs(age) <= _DEPLOY_SECONDS:
-            state.warn_rarely("unknown type", f"a key waits for a newer process: {error}")
+            waits = f"message {failure.ran[0].message.id} and its key wait for a newer process"
+            state.warn_rarely("unknown type", f"{waits}: {error}")
             delay = min(max(age / 4, _UNKNOWN_MIN_SECONDS), _UNKNOWN_MAX_SECONDS)
             return Deferral(text, delay, failure.ticket, uses_attempt=False, plans_fetch=False)
     return None
