@@ -285,6 +285,7 @@ async fn consumes<D: Database>(database: &D, pool: D) -> Outcome {
         .batch(1)
         .inbox_retention(HOUR * 24 * 30)
         .initial_backoff(Duration::from_millis(10))
+        .on_unknown_type(commitsend::UnknownTypePolicy::DeadLetter)
         .handlers("orders", handlers())
         .on_dead_letter(move |letter| {
             letters.send(letter.error).ok();
