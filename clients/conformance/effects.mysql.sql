@@ -16,7 +16,7 @@ create table repaired (n integer)
 create function apply(
     id char(36), topic text, its_key blob, payload longblob, attempt integer, tombstone boolean,
     header_x text character set utf8mb4
-) returns text deterministic
+) returns text character set utf8mb4 deterministic
 begin
     declare body longtext character set utf8mb4 default '{}';
     declare repairs integer;
@@ -35,7 +35,7 @@ begin
     if repairs > 0 then
         return 'ok';
     elseif attempt <= coalesce(json_value(body, '$.times') + 0, attempt) then
-        return coalesce(json_value(body, '$.result'), 'ok');
+        return coalesce(json_unquote(json_extract(body, '$.result')), 'ok');
     end if;
     return coalesce(json_value(body, '$.later'), 'ok');
 end
