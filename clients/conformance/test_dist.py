@@ -1,4 +1,4 @@
-"""Each artifact of `cargo xtask dist` installs outside the checkout and runs a quickstart.
+"""Each artifact of `cargo xtask dist` installs outside the checkout and runs an example.
 
 test_rust.py does the same for the crates.
 """
@@ -11,8 +11,9 @@ import tomllib
 
 import pytest
 
-from support import CLIENTS, ROOT, run, variable
-from test_packages import dist, owner_url, quickstart  # noqa: F401
+from shop import check_shop, install_outside
+from support import ROOT, run, variable
+from test_packages import dist, owner_url  # noqa: F401
 
 pytestmark = pytest.mark.xdist_group("dist")
 
@@ -84,17 +85,18 @@ def test_wheel_is_tagged_with_what_the_binary_needs(artifacts):
         (from_archive, "java", f"commitsend-{VERSION}.jar"),
     ],
 )
-def test_quickstart_runs_from_artifacts(
+def test_example_runs_from_artifacts(
     artifacts,
     install,
     language,
     package,
-    quickstart,  # noqa: F811
+    owner_url,  # noqa: F811
     tmp_path,
 ):
     root = tmp_path / "root"
     root.mkdir()
     binary = install(artifacts, root)
     assert run(binary, "--version").split()[1] == VERSION
-    quickstart(binary, CLIENTS / language, "package", artifacts / package)
+    copy = install_outside(language, tmp_path, "package", artifacts / package)
+    check_shop(copy, owner_url, binary)
     shutil.rmtree(root)

@@ -1,9 +1,8 @@
-"""Each package passes its own checks, installs outside the checkout and runs its quickstart."""
+"""Each package passes its own checks. The fixtures serve the tests that install one."""
 
 import contextlib
 import fcntl
 import shutil
-import signal
 from pathlib import Path
 
 import pytest
@@ -76,45 +75,10 @@ def owner_url():
 
 @pytest.fixture
 def orders(tmp_path_factory):
-    """A new topic `orders` and no group `billing`. The quickstarts take turns with both."""
+    """A new topic `orders` without the examples' groups. Tests take turns with it."""
     with (tmp_path_factory.getbasetemp().parent / "orders.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         with contextlib.closing(Kafka("orders")) as broker:
             broker.delete_group("billing")
+            broker.delete_group("receipts")
             yield broker
-
-
-@pytest.fixture
-def quickstart(owner_url, spawn, tmp_path):
-    """Runs a client's quickstart with a binary. `source` and `file` go to the client's runner."""
-
-    def follow(binary, client, source, *file, broker="inbox:billing", **more):
-        variables = {"DATABASE_URL": owner_url, "BROKER_URL": broker}
-        run(binary, "init", "--store", owner_url, "--broker", broker, cwd=tmp_path, **variables)
-        relay = spawn(binary, "relay", OUTBOX_RELAY_LISTEN="127.0.0.1:0", **variables)
-        service = tmp_path / "service"
-        service.mkdir()
-        install = [client / "conformance/quickstart", source, service, *file]
-        run(*install, cwd=service, **more, **variables, **DOWNLOADS)
-        if broker.startswith("inbox:"):
-            assert [path for name in BROKER_LIBRARIES for path in service.rglob(name)] == []
-        consumer = spawn(service / "consume", **variables)
-        consumer.until(lambda: "order 42" in consumer.output(), "the consumer applies it")
-        # A consumer that the signal kills stays in its group until its session expires. The JVM
-        # exits with 128 + SIGTERM after its shutdown hooks.
-        consumer.terminate()
-        assert consumer.exit_code() in (0, 128 + signal.SIGTERM)
-        relay.kill()
-
-    return follow
-
-
-@pytest.mark.parametrize("source", ["package", "git"])
-def test_quickstart_runs(built, source, quickstart, request):
-    git = {"OUTBOX_GIT": request.getfixturevalue("repository")} if source == "git" else {}
-    quickstart(variable("OUTBOX_TEST_BINARY"), built, source, **git)
-
-
-def test_quickstart_runs_with_kafka(built, orders, quickstart):
-    quickstart(variable("OUTBOX_TEST_BINARY"), built, "package", broker=orders.url)
-    assert orders.unacknowledged(unique("nobody")) == 1
