@@ -215,10 +215,12 @@ fn script(view: Option<String>) -> String {
     format!("{script}commit;\n{RESTORE_SESSION};\n")
 }
 
-/// Returns the statements of [`mysql_script`]. The last one restores the session.
-pub(crate) fn mysql_statements(view: Option<String>) -> Vec<String> {
-    let mut statements = opening();
-    for migration in MYSQL {
+/// Returns the statements of [`mysql_script`] that the version `from` lacks. The last one restores
+/// the session.
+pub(crate) fn mysql_statements(from: i64, view: Option<String>) -> Vec<String> {
+    let mut statements = Vec::from_iter((from > 0).then(|| check_version(from)));
+    statements.extend(opening());
+    for migration in MYSQL.iter().filter(|migration| migration.version > from) {
         statements.extend(migration.online_statements());
         statements.push(migration.record());
     }
@@ -249,6 +251,16 @@ fn check_names_are_free() -> String {
            {})
     having sum(table_name = 'outbox_migrations') = 0), @@session.sql_mode)",
         lines.join(",\n           ")
+    )
+}
+
+/// Rejects a schema that is older than `from`, in the way of [`check_names_are_free`].
+fn check_version(from: i64) -> String {
+    format!(
+        "set session sql_mode = coalesce((
+    select concat('this script begins at version {from} and the outbox schema is older. ',
+                  'Hint: print a script with --from ', count(*))
+      from outbox_migrations having count(*) < {from}), @@session.sql_mode)"
     )
 }
 
@@ -300,7 +312,7 @@ mod tests {
 
     #[test]
     fn scripts_create_a_revised_procedure_once_and_never_drop_it() {
-        for script in [mysql_script(), mysql_statements(None).join(";\n")] {
+        for script in [mysql_script(), mysql_statements(0, None).join(";\n")] {
             for (name, create) in [REPLACED, REVISED].into_iter().flat_map(revisions) {
                 assert!(script.contains(&create), "{name}");
                 assert_eq!(script.matches(&format!("exists {name}(")).count(), 1);

@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use crate::postgres::{hex, postgres, postgres_checksums, postgres_prepare, with_early_fixes};
-use crate::{POSTGRES_VERSION, PostgresMigration, in_schema, postgres_install};
+use crate::{POSTGRES_VERSION, in_schema, postgres_install};
 
 /// Pins the search path, so that nothing on it can replace a built-in function or operator. The
 /// migrations also need backslashes in string literals to be ordinary characters.
@@ -64,23 +64,48 @@ pub fn postgres_script(schema: &str, from: i64, to: i64, trusted: Option<&str>) 
 /// nothing if it is current. It suits tools that do not know the installed version, such as Flyway's
 /// repeatable migrations.
 pub fn postgres_repeatable_script(schema: &str, trusted: Option<&str>) -> String {
-    let step = |migration: &PostgresMigration| {
-        let sql = with_early_fixes(migration, schema);
-        format!(
-            "\n({}, $outbox_step$\n{sql}$outbox_step$)",
-            migration.version
-        )
+    statement(schema, None, trusted)
+}
+
+/// Returns one SQL statement that does nothing if `schema` is current. With `from`, it holds only
+/// what that version lacks, and rejects any other older one.
+pub(crate) fn statement(schema: &str, from: Option<i64>, trusted: Option<&str>) -> String {
+    let mut opening = in_schema(&opening(schema, POSTGRES_VERSION), schema);
+    let mut flags = "--repeatable".to_owned();
+    if let Some(from) = from {
+        opening = opening.replace("{from}", &from.to_string());
+        flags = format!("--tool NAME --from {from}");
+    }
+    let purpose = match from {
+        None => "Installs the outbox's schema, or upgrades it from any version to",
+        Some(0) => "Installs the outbox's schema, version",
+        Some(_) => "Upgrades the outbox's schema to version",
     };
-    let steps: Vec<String> = postgres(schema).iter().map(step).collect();
     let begin = until_commit(BEGIN) + &postgres_prepare(schema, trusted);
-    let opening = in_schema(&opening(schema, POSTGRES_VERSION), schema);
     in_schema(REPEATABLE, schema)
+        .replace("{purpose}", purpose)
+        .replace("{flags}", &flags)
         .replace("{to}", &POSTGRES_VERSION.to_string())
         .replace("{end}", &until_commit(END))
-        .replace("{steps}", &steps.join(","))
-        .replace("{install}", &postgres_install(schema))
+        .replace("{steps}", &steps(schema, from).join(","))
         .replace("{opening}", &opening)
         .replace("{begin}", &begin)
+}
+
+/// Returns the rows of [`statement`]'s steps. Step 0 is the current schema.
+fn steps(schema: &str, from: Option<i64>) -> Vec<String> {
+    let row = |version: i64, sql: &str| format!("\n({version}, $outbox_step${sql}$outbox_step$)");
+    let mut rows = Vec::new();
+    if from.is_none_or(|from| from == 0) {
+        rows.push(row(0, &postgres_install(schema)));
+    }
+    for migration in postgres(schema) {
+        if from.is_none_or(|from| 0 < from && from < migration.version) {
+            let sql = format!("\n{}", with_early_fixes(&migration, schema));
+            rows.push(row(migration.version, &sql));
+        }
+    }
+    rows
 }
 
 /// Limits the settings of `sql` to the transaction, which is enough for a single statement. A

@@ -1,10 +1,15 @@
-//! The schema as a migration file of another tool. Each file installs the schema, or upgrades any
-//! version.
+//! The schema as a migration file of another tool. No file changes a schema that is current, so
+//! the tool can run it again after a reset of the application's own tables.
 
 use std::str::FromStr;
 
 use crate::mysql::{mysql_statements, mysql_status_view};
-use crate::{MYSQL_VERSION, POSTGRES_VERSION, postgres_repeatable_script};
+use crate::postgres_script::statement;
+use crate::{MYSQL_VERSION, POSTGRES_VERSION};
+
+/// sqlc takes its schema from the migrations, and cannot parse MySQL's procedures. It stops at
+/// dbmate's marker, which is only a comment for the tools here.
+const HIDE_FROM_SQLC: &str = "-- The next line hides this file from sqlc.\n-- migrate:down\n";
 
 /// A migration tool. They differ in how they split a file into statements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,14 +25,17 @@ pub enum Tool {
     Drizzle,
     /// A SQL migration of goose.
     Goose,
+    /// An up migration of golang-migrate, which sends the whole file at once.
+    GolangMigrate,
 }
 
-const NAMES: [(&str, Tool); 5] = [
+const NAMES: [(&str, Tool); 6] = [
     ("sqlx", Tool::Sqlx),
     ("flyway", Tool::Flyway),
     ("liquibase", Tool::Liquibase),
     ("drizzle", Tool::Drizzle),
     ("goose", Tool::Goose),
+    ("golang-migrate", Tool::GolangMigrate),
 ];
 
 impl FromStr for Tool {
@@ -43,24 +51,41 @@ impl FromStr for Tool {
 }
 
 impl Tool {
-    /// Returns the file for PostgreSQL. `trusted` is a role that may own the schema.
+    /// Returns the file for PostgreSQL that installs the schema or upgrades any version. `trusted`
+    /// is a role that may own the schema.
     pub fn postgres_script(self, schema: &str, trusted: Option<&str>) -> String {
-        let script = postgres_repeatable_script(schema, trusted);
+        self.postgres_file(statement(schema, None, trusted))
+    }
+
+    /// Returns the file for PostgreSQL with only what the older version `from` lacks. For 0, that
+    /// is the current schema.
+    pub fn postgres_script_from(self, schema: &str, from: i64, trusted: Option<&str>) -> String {
+        self.postgres_file(statement(schema, Some(from), trusted))
+    }
+
+    fn postgres_file(self, script: String) -> String {
         match self {
             Self::Sqlx | Self::Flyway | Self::Drizzle => script,
             Self::Liquibase => liquibase(POSTGRES_VERSION, "splitStatements:false", &script),
             Self::Goose => goose(&[script]),
+            Self::GolangMigrate => HIDE_FROM_SQLC.to_owned() + &script,
         }
     }
 
-    /// Returns the file for MySQL and MariaDB.
+    /// Returns the file for MySQL and MariaDB that installs the schema or upgrades any version.
     pub fn mysql_script(self) -> String {
-        self.mysql_file(&mysql_statements(None))
+        self.mysql_script_from(0, false)
     }
 
     /// Returns [`Self::mysql_script`] with the optional view `outbox_message_status`.
     pub fn mysql_script_with_status_view(self) -> String {
-        self.mysql_file(&mysql_statements(Some(mysql_status_view())))
+        self.mysql_script_from(0, true)
+    }
+
+    /// Returns the file for MySQL and MariaDB with only what the version `from` lacks.
+    pub fn mysql_script_from(self, from: i64, has_status_view: bool) -> String {
+        let view = has_status_view.then(mysql_status_view);
+        self.mysql_file(&mysql_statements(from, view))
     }
 
     fn mysql_file(self, statements: &[String]) -> String {
@@ -73,6 +98,7 @@ impl Tool {
             Self::Liquibase => liquibase(MYSQL_VERSION, "endDelimiter://", &each_with("\n//\n")),
             Self::Drizzle => title + &statements.join(";\n--> statement-breakpoint\n") + ";\n",
             Self::Goose => goose(statements),
+            Self::GolangMigrate => title + HIDE_FROM_SQLC + &each_with(";\n"),
         }
     }
 }
@@ -93,7 +119,7 @@ fn goose(statements: &[String]) -> String {
         format!("-- +goose StatementBegin\n{statement};\n-- +goose StatementEnd\n")
     });
     let up: String = marked.collect();
-    format!("-- +goose Up\n{up}\n-- +goose Down\n")
+    format!("-- +goose Up\n{HIDE_FROM_SQLC}{up}\n-- +goose Down\n")
 }
 
 #[cfg(test)]
@@ -102,10 +128,26 @@ mod tests {
 
     #[test]
     fn no_statement_contains_a_separator() {
-        for statement in mysql_statements(Some(mysql_status_view())) {
+        for statement in mysql_statements(0, Some(mysql_status_view())) {
             for separator in ["$$", "\n//", "-->", "+goose"] {
                 assert!(!statement.contains(separator), "{statement}");
             }
+        }
+    }
+
+    #[test]
+    fn file_holds_only_the_steps_that_its_version_lacks() {
+        let steps = |from| {
+            let script = Tool::Sqlx.postgres_script_from("outbox", from, None);
+            let has = |step: &i64| script.contains(&format!("\n({step}, $outbox_step$"));
+            (0..=POSTGRES_VERSION).filter(has).collect::<Vec<_>>()
+        };
+        assert_eq!(steps(0), [0]);
+        assert_eq!(steps(POSTGRES_VERSION - 1), [POSTGRES_VERSION]);
+        let script = Tool::Sqlx.mysql_script_from(MYSQL_VERSION - 1, false);
+        for migration in crate::mysql() {
+            let is_last = migration.version == MYSQL_VERSION;
+            assert_eq!(script.contains(&migration.record()), is_last);
         }
     }
 

@@ -14,14 +14,20 @@ pub struct Migrate {
     /// With --print: instead of the schema, the SQL that creates the roles of this MySQL database
     #[arg(long, requires = "print", value_name = "DATABASE")]
     pub roles: Option<String>,
-    /// With --print: the schema version to upgrade from; 0 creates a new schema
-    #[arg(long, requires = "print", value_name = "VERSION", default_value_t = 0)]
-    pub from: u32,
+    /// With --print: only what this schema version lacks; 0 for a new schema [default: 0, or with
+    /// --tool every upgrade too]
+    #[arg(long, requires = "print", value_name = "VERSION")]
+    pub from: Option<u32>,
     /// With --print: a script that upgrades from any version, and does nothing on a current schema
     #[arg(long, requires = "print", conflicts_with = "from")]
     pub repeatable: bool,
-    /// With --print: a migration file for sqlx, flyway, liquibase, drizzle or goose
-    #[arg(long, requires = "print", value_name = "NAME", conflicts_with_all = ["from", "roles"])]
+    /// With --print: a migration file for sqlx, flyway, liquibase, drizzle, goose or golang-migrate
+    #[arg(
+        long,
+        requires = "print",
+        value_name = "NAME",
+        conflicts_with = "roles"
+    )]
     pub tool: Option<outbox_migrations::Tool>,
     /// Install or upgrade only an inbox, in a consumer's database that has no outbox
     #[arg(long, conflicts_with_all = ["print", "status_view", "trust_owner"])]

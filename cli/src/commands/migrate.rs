@@ -2,7 +2,7 @@
 
 use outbox_core::Finding;
 use outbox_migrations::{
-    MYSQL_VERSION, POSTGRES_VERSION, mysql_script, mysql_script_with_status_view,
+    MYSQL_VERSION, POSTGRES_VERSION, Tool, mysql_script, mysql_script_with_status_view,
     postgres_repeatable_script, postgres_script,
 };
 use serde::Serialize;
@@ -26,7 +26,7 @@ pub(super) struct Migrated {
 
 #[derive(Debug, Serialize)]
 struct Script {
-    from: u32,
+    from: i64,
     schema_version: i64,
     sql: String,
 }
@@ -81,41 +81,50 @@ fn human(migrated: &Migrated) -> String {
     text
 }
 
-fn for_mysql(args: &Migrate) -> Result<Script, Problem> {
-    if args.from != 0 || args.trust_owner.is_some() {
-        let text = "print the MySQL script: --from and --trust-owner apply only to PostgreSQL. \
-                    Hint: omit them. The script upgrades from any version";
+/// Returns the version that the script begins at, which must be older than `latest`.
+fn first_version(args: &Migrate, latest: i64) -> Result<i64, Problem> {
+    let from = i64::from(args.from.unwrap_or(0));
+    if from >= latest {
+        let text = format!(
+            "print a script from version {from}: the latest schema version in this binary is \
+             {latest}, so there is nothing to upgrade"
+        );
         return Err(Problem::new(Exit::Usage, text));
     }
+    Ok(from)
+}
+
+fn for_mysql(args: &Migrate) -> Result<Script, Problem> {
+    if args.trust_owner.is_some() {
+        let text =
+            "print the MySQL script: --trust-owner applies only to PostgreSQL. Hint: omit it";
+        return Err(Problem::new(Exit::Usage, text));
+    }
+    let from = first_version(args, MYSQL_VERSION)?;
     let sql = match (&args.roles, args.tool) {
+        (None, Some(tool)) => tool.mysql_script_from(from, args.status_view),
+        // Flyway's syntax is that of the `mysql` client.
+        (None, None) if from > 0 => Tool::Flyway.mysql_script_from(from, args.status_view),
         (None, None) if args.status_view => mysql_script_with_status_view(),
         (None, None) => mysql_script(),
-        (None, Some(tool)) if args.status_view => tool.mysql_script_with_status_view(),
-        (None, Some(tool)) => tool.mysql_script(),
         (Some(database), _) => mysql_roles_script(database, args.status_view)
             .map_err(|problem| Problem::new(Exit::Config, format!("print the roles: {problem}")))?,
     };
     Ok(Script {
-        from: 0,
+        from,
         schema_version: MYSQL_VERSION,
         sql,
     })
 }
 
 fn for_postgres(args: &Migrate, settings: &Settings) -> Result<Script, Problem> {
-    let from = i64::from(args.from);
-    if from >= POSTGRES_VERSION {
-        let text = format!(
-            "print a script from version {from}: the latest schema version in this binary is \
-             {POSTGRES_VERSION}, so there is nothing to upgrade"
-        );
-        return Err(Problem::new(Exit::Usage, text));
-    }
+    let from = first_version(args, POSTGRES_VERSION)?;
     let (schema, trusted) = (&settings.store.schema, args.trust_owner.as_deref());
     Ok(Script {
-        from: args.from,
+        from,
         schema_version: POSTGRES_VERSION,
         sql: match args.tool {
+            Some(tool) if args.from.is_some() => tool.postgres_script_from(schema, from, trusted),
             Some(tool) => tool.postgres_script(schema, trusted),
             None if args.repeatable => postgres_repeatable_script(schema, trusted),
             None => postgres_script(schema, from, POSTGRES_VERSION, trusted),

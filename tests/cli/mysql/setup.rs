@@ -49,7 +49,7 @@ fn invalid_settings_are_rejected_without_showing_the_password() {
     place.run(&["status", "--store", url]).ended_with(5);
     let printed = json(&place, &format!("migrate --print --store {url}"));
     assert_eq!(printed, json(&place, "migrate --print --mysql"));
-    let from = ["migrate", "--print", "--mysql", "--from", "1"];
+    let from = ["migrate", "--print", "--mysql", "--from", "1000"];
     place.run(&from).ended_with(2);
 }
 
