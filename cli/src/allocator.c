@@ -4,4 +4,10 @@
 /* jemalloc does not replace malloc there, and its symbols have a prefix. */
 #define malloc_conf _rjem_malloc_conf
 #endif
-const char *malloc_conf = "background_thread:true,dirty_decay_ms:1000,muzzy_decay_ms:0";
+#ifdef __APPLE__
+/* jemalloc has no such thread there, and would fail to initialize. */
+#define BACKGROUND_THREAD ""
+#else
+#define BACKGROUND_THREAD "background_thread:true,"
+#endif
+const char *malloc_conf = BACKGROUND_THREAD "dirty_decay_ms:1000,muzzy_decay_ms:0";
