@@ -120,12 +120,15 @@ impl<I: Inbox> Worker<I> {
             let since = Utc::now() - since.get_or_insert_with(Instant::now).elapsed();
             let delay = self.state.backoff(attempts, since);
             let Some(delay) = delay.filter(|_| !failure.permanent) else {
-                return self
-                    .dead_letter_or_stop(item, attempts, failure.error)
-                    .await;
+                return self.dead_letter_or_stop(item, attempts, failure).await;
             };
-            self.state
-                .retrying(&item.record, attempts, delay, &failure.error);
+            self.state.retrying(
+                &item.record,
+                attempts,
+                delay,
+                &failure.error,
+                failure.trace.as_deref(),
+            );
             let _stalled = self.buffer.stall();
             self.outages.pause(delay).await?;
         }
@@ -178,7 +181,7 @@ impl<I: Inbox> Worker<I> {
         &mut self,
         item: &Item,
         attempts: u32,
-        error: String,
+        RecordFailure { error, trace, .. }: RecordFailure,
     ) -> Result<(), End> {
         if self.state.settings.on_dead == DeadPolicy::Stop {
             return Err(self.state.stop_at(&item.record, attempts, &error));
@@ -202,7 +205,7 @@ impl<I: Inbox> Worker<I> {
             attempts,
             error,
         };
-        self.state.report_dead_letter(&dead).await;
+        self.state.report_dead_letter(&dead, trace.as_deref()).await;
         Ok(())
     }
 

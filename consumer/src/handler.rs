@@ -6,9 +6,7 @@
 //! lifetime in the signature, no boxing at the call site, and the compiler's messages about a wrong
 //! handler are short.
 
-use std::any::Any;
 use std::future::{Future, poll_fn};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +16,11 @@ pub(crate) use commitsend_lite::internal::Loan;
 pub use commitsend_lite::{HandlerError, HandlerTx};
 use outbox_core::{Class, Record};
 use uuid::Uuid;
+
+use crate::panics::catch;
+
+/// The longest trace that the database stores.
+const TRACE_BYTES_MAX: usize = 8 * 1024;
 
 /// The future of a handler.
 pub(crate) type Applying = Pin<Box<dyn Future<Output = Result<(), HandlerError>> + Send>>;
@@ -92,19 +95,17 @@ pub(crate) fn is_unknown_type(error: &HandlerError) -> bool {
 
 /// Runs a handler; a panic in it is a failed attempt, not the end of the worker.
 pub(crate) async fn guarded(start: impl FnOnce() -> Applying) -> Result<(), HandlerError> {
-    // The handler's captures are shared with later calls after a panic, as they would be across
-    // threads: std's locks then report that they are poisoned.
-    let mut applying = catch_unwind(AssertUnwindSafe(start)).map_err(panicked)?;
+    let mut applying = catch(start)?;
     poll_fn(|cx| {
-        let polled = catch_unwind(AssertUnwindSafe(|| applying.as_mut().poll(cx)));
-        polled.unwrap_or_else(|panic| std::task::Poll::Ready(Err(panicked(panic))))
+        let polled = catch(|| applying.as_mut().poll(cx));
+        polled.unwrap_or_else(|error| std::task::Poll::Ready(Err(error)))
     })
     .await
 }
 
-fn panicked(panic: Box<dyn Any + Send>) -> HandlerError {
-    let text = (panic.downcast_ref::<&str>().copied())
-        .or_else(|| panic.downcast_ref::<String>().map(String::as_str))
-        .unwrap_or("no message");
-    HandlerError::transient(format!("the handler panicked: {text}"))
+/// Returns the error's causes and the frames nearest to it.
+pub(crate) fn trace_of(error: &HandlerError) -> Option<String> {
+    let mut trace = commitsend_lite::internal::trace(error);
+    trace.truncate(trace.floor_char_boundary(TRACE_BYTES_MAX));
+    Some(trace).filter(|trace| !trace.is_empty())
 }

@@ -10,7 +10,7 @@
 //! # let (source, inbox) = (Arc::new(MemorySource::new()), MemoryInbox::<u64>::new());
 //! Consumer::new(source, inbox)
 //!     .name("billing")
-//!     .on("orders.placed", |record, mut tx| async move {
+//!     .on("orders", |record, mut tx| async move {
 //!         let order: Order = record.json()?;
 //!         tx.push(order.id); // with sqlx: query("…").bind(order.id).execute(&mut **tx).await?
 //!         Ok(())
@@ -39,10 +39,10 @@
 //! | `state` | What all tasks share: the pool, the calls of the schema, delays and outages |
 //! | `jobs`, `transaction` | The messages in memory with their scheduler, and the calls of handlers |
 //! | `reader` | Fetches from a broker, fills the buffers, and commits offsets |
-//! | `monitoring`, `metrics` | [`Health`], alerts and [metrics](mod@crate::metrics) |
+//! | `monitoring`, `metrics` | [`Health`], alerts, reports and [metrics](mod@crate::metrics) |
 //! | `settings`, `request`, `identity` | The defaults, [`Replies`] and [`record_id`] |
 //! | `handler`, `backoff`, `testing` | A handler's types, pauses, and [in-memory ports](testing) |
-//! | `partitioner`, `limits`, `error` | The buffer of each key, constants and errors |
+//! | `partitioner`, `panics`, `limits`, `error` | The buffer of each key, caught panics, constants and errors |
 
 pub mod limits;
 pub mod metrics;
@@ -58,6 +58,7 @@ mod identity;
 mod jobs;
 mod maintenance;
 mod monitoring;
+mod panics;
 mod partitioner;
 mod reader;
 mod request;
@@ -75,5 +76,6 @@ pub use error::ConsumerError;
 pub use handler::{DeadRecord, HandlerError, HandlerTx};
 pub use identity::record_id;
 pub use monitoring::health::{Health, HealthState};
+pub use outbox_core::Isolation;
 pub use request::{CORRELATION_ID, REPLY_TO, Replies, Waiting, reply};
 pub use settings::{DeadPolicy, UnknownTypePolicy};

@@ -26,6 +26,9 @@ const LOGGER: &str = "outbox_consumer::reporter";
 
 const PRUNE_INTERVAL: Duration = Duration::from_secs(600);
 
+/// The longest time between the heartbeats of a paused consumer, which learns of a resume from them.
+const PAUSED_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Dropping it loses one report at most.
 pub(crate) struct Maintenance<I: Inbox> {
     state: Arc<State<I>>,
@@ -70,7 +73,7 @@ impl<I: Inbox> Maintenance<I> {
     pub(crate) async fn start(&self, stop: &CancellationToken) -> Result<(), End> {
         let mut outages = Outages::new(self.state.clone(), stop.clone());
         loop {
-            let sent = stop.run_until_cancelled(heartbeat(&self.state, "start", 0, None));
+            let sent = stop.run_until_cancelled(heartbeat(&self.state, "start", 0));
             match sent.await.ok_or(End::Stop)? {
                 Ok(()) => break,
                 Err(error) => outages.wait(INBOX, error).await?,
@@ -86,24 +89,30 @@ impl<I: Inbox> Maintenance<I> {
         let (state, mut statuses) = (self.state.clone(), self.status.subscribe());
         let silence_max = state.settings.report_interval.mul_f32(1.5);
         loop {
-            let _ = timeout(silence_max, statuses.changed()).await;
+            let is_paused = state.activity.is_paused();
+            let silence = if is_paused {
+                PAUSED_INTERVAL.min(silence_max)
+            } else {
+                silence_max
+            };
+            let _ = timeout(silence, statuses.changed()).await;
             let mut status = *statuses.borrow_and_update();
             let oldest = state.process.scheduler.waits_since();
             status.waits_since = status.waits_since.into_iter().chain(oldest).min();
             let finished = state.finished.load(Ordering::Relaxed);
             let is_idle = !status.is_busy && state.process.scheduler.is_empty();
-            let has_progressed = finished > self.rates.finished || is_idle;
+            let has_progressed = finished > self.rates.finished || is_idle || is_paused;
             let event = match status.has_fetched && has_progressed {
                 true => "progress",
                 false => "alive",
             };
             let report = self.rates.report(status, finished);
             let report = status.has_fetched.then_some(&report);
-            let mut sent = heartbeat(&state, event, status.lost, report).await;
+            let mut sent = send(&state, event, status.lost, report, true).await;
             self.log(sent.clone());
             // Without heartbeats, other processes would take this one for crashed.
-            if sent.is_err() && report.is_some() {
-                sent = heartbeat(&state, event, status.lost, None).await;
+            if sent.is_err() {
+                sent = send(&state, event, status.lost, None, false).await;
             }
             if sent.is_ok() {
                 self.status.send_if_modified(|now| {
@@ -135,11 +144,20 @@ impl<I: Inbox> Maintenance<I> {
     }
 }
 
-async fn heartbeat<I: Inbox>(
+/// Sends an event of the start or the shutdown, which a rejected report must not prevent.
+async fn heartbeat<I: Inbox>(state: &State<I>, event: &str, lost: u64) -> Result<(), String> {
+    match send(state, event, lost, None, true).await {
+        Err(_) if state.process.has_runs() => send(state, event, lost, None, false).await,
+        sent => sent,
+    }
+}
+
+async fn send<I: Inbox>(
     state: &State<I>,
     event: &str,
     lost: u64,
     report: Option<&ConsumerReport>,
+    with_activity: bool,
 ) -> Result<(), String> {
     let heartbeat = InboxHeartbeat {
         consumer: state.consumer(),
@@ -148,7 +166,7 @@ async fn heartbeat<I: Inbox>(
         lost,
         report,
     };
-    let has_crashed = state.heartbeat(heartbeat).await?;
+    let has_crashed = state.heartbeat(heartbeat, with_activity).await?;
     // The search for a message that kills the process ends with a dead letter.
     let careful = has_crashed && state.settings.on_dead != DeadPolicy::Stop;
     state.process.careful.store(careful, Ordering::Relaxed);
@@ -173,7 +191,7 @@ pub(crate) async fn report_without_broker<I: Inbox>(
 /// Records that a shutdown has begun, so that a kill during it counts against no message.
 pub(crate) async fn stopping<I: Inbox>(state: Arc<State<I>>) {
     let mut failures = 0;
-    while state.process.has_runs() && heartbeat(&state, "stopping", 0, None).await.is_err() {
+    while state.process.has_runs() && heartbeat(&state, "stopping", 0).await.is_err() {
         failures += 1;
         sleep(outage_pause(failures)).await;
     }
@@ -181,7 +199,7 @@ pub(crate) async fn stopping<I: Inbox>(state: Arc<State<I>>) {
 
 /// Records a graceful shutdown. Without it, the next start counts as one after a crash.
 pub(crate) async fn stop<I: Inbox>(state: &State<I>, lost: u64, deadline: Instant) {
-    let sent = timeout_at(deadline, heartbeat(state, "stop", lost, None)).await;
+    let sent = timeout_at(deadline, heartbeat(state, "stop", lost)).await;
     if let Err(error) = sent.unwrap_or_else(|elapsed| Err(elapsed.to_string())) {
         let consumer = state.consumer();
         tracing::warn!(target: LOGGER, consumer, error, "failed to record the shutdown");

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use outbox_core::RetryPolicy;
 use outbox_core::limits::NAME_BYTES_MAX;
+use outbox_core::{Isolation, RetryPolicy};
 use uuid::Uuid;
 
 use crate::error::ConsumerError;
@@ -41,6 +41,7 @@ pub enum UnknownTypePolicy {
 pub(crate) struct Settings {
     /// Its handlers run in a transaction.
     pub(crate) transactional: bool,
+    pub(crate) isolation: Option<Isolation>,
     pub(crate) connections: Option<usize>,
     pub(crate) on_unknown_type: UnknownTypePolicy,
     pub(crate) workers: usize,
@@ -63,6 +64,7 @@ impl Settings {
         instance.truncate(instance.floor_char_boundary(NAME_BYTES_MAX));
         Self {
             transactional: true,
+            isolation: None,
             connections: None,
             on_unknown_type: UnknownTypePolicy::default(),
             workers: limits::WORKERS,
@@ -116,6 +118,7 @@ impl Settings {
         }
         let needs_contract = [
             ("handlers without a transaction", !self.transactional),
+            ("isolation", self.isolation.is_some()),
             ("block_key", self.block_key),
             ("inbox_retention", self.inbox_retention.is_some()),
         ];

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use commitsend_lite::WithoutTransaction;
+use commitsend_lite::internal::with_frames;
 use outbox_core::{Class, Inbox, InboxError, Record};
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
 use crate::handler::{
-    Handler, HandlerError, HandlerTx, Loan, Postponement, guarded, is_unknown_type,
+    Handler, HandlerError, HandlerTx, Loan, Postponement, guarded, is_unknown_type, trace_of,
 };
 use crate::limits;
 use crate::reader::buffer::Item;
@@ -60,6 +61,7 @@ pub(crate) struct RecordFailure {
     pub(crate) permanent: bool,
     pub(crate) is_unknown_type: bool,
     pub(crate) error: String,
+    pub(crate) trace: Option<String>,
 }
 
 /// A record that is new to the inbox.
@@ -103,7 +105,9 @@ impl<I: Inbox> Applier<I> {
     }
 
     pub(crate) fn timed_out(&self) -> HandlerError {
-        format!("the handler timed out after {:?}", self.attempt_timeout).into()
+        let text = format!("the handler timed out after {:?}", self.attempt_timeout);
+        // A waiting future has no stack.
+        with_frames(text.into(), String::new())
     }
 
     /// Runs the handlers in order, until one fails.
@@ -194,6 +198,7 @@ impl<I: Inbox> Applier<I> {
                 permanent: false,
                 is_unknown_type: false,
                 error: describe(error),
+                trace: None,
             }),
         })
     }
@@ -254,6 +259,7 @@ impl<I: Inbox> Applier<I> {
                 permanent: class == Class::Permanent,
                 is_unknown_type: is_unknown_type(&error),
                 error: text,
+                trace: trace_of(&error),
             }),
         }
     }
@@ -289,7 +295,7 @@ pub(crate) async fn with_timeout<T>(
 
 /// Returns the error's text with its causes.
 pub(crate) fn describe(error: InboxError) -> String {
-    HandlerError::from(error).to_string()
+    commitsend_lite::internal::describe(&error)
 }
 
 pub(crate) fn timeout_error(what: &'static str) -> String {

@@ -138,6 +138,11 @@ pub trait Source: Send + Sync {
         None
     }
 
+    /// Returns the broker's kind for a consumer's reports: `kafka`, `rabbitmq` or `other`.
+    fn broker_kind(&self) -> &'static str {
+        "other"
+    }
+
     /// Returns false while the source has no subscription. Until then, an empty list of partitions
     /// does not mean that nothing waits.
     fn is_subscribed(&self) -> bool {

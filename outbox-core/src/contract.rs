@@ -1,5 +1,6 @@
 //! The database's side of the consumer contract: the calls that `consumer/README.md` describes.
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -103,6 +104,14 @@ pub trait InboxContract<Tx: Send>: Send + Sync {
         Ok(outcomes)
     }
 
+    /// Sets the level of a transaction that has run no statement yet, and of no later one.
+    async fn isolate(&self, tx: &mut Tx, level: Isolation) -> Result<(), InboxError> {
+        let _ = (tx, level);
+        Err(InboxError::Other(
+            "this inbox does not implement InboxContract::isolate".into(),
+        ))
+    }
+
     /// Returns the calls that know a process by its run. Handlers without a transaction need them.
     fn runs(&self) -> Option<&dyn InboxRuns<Tx>> {
         None
@@ -130,14 +139,24 @@ pub trait InboxRuns<Tx: Send>: Send + Sync {
     ) -> Result<Option<Vec<DeferredMessage>>, InboxError>;
 
     /// Like [`InboxContract::heartbeat`], for the process `run`, which sends one every `interval`.
-    /// The event may also be `stopping`.
+    /// The event may also be `stopping`. With a `report`, it also returns the response of
+    /// `inbox_run_report`.
     async fn run_heartbeat(
         &self,
         reserved: Option<&mut Tx>,
         heartbeat: InboxHeartbeat<'_>,
         run: Uuid,
         interval: Duration,
-    ) -> Result<bool, InboxError>;
+        report: Option<&str>,
+    ) -> Result<(bool, Option<String>), InboxError>;
+
+    /// Like [`InboxContract::requeue`], and calls `inbox_record_failure` in the same transaction.
+    async fn requeue_failed(
+        &self,
+        deferral: Deferral<'_>,
+        uses_attempt: bool,
+        failure: InboxFailure<'_>,
+    ) -> Result<DeferralOutcome, InboxError>;
 
     /// Calls `inbox_record`. Returns an empty text if the attempt may begin, and otherwise each
     /// message's suspect limit, separated by commas.
@@ -163,6 +182,39 @@ pub trait InboxRuns<Tx: Send>: Send + Sync {
     /// Returns a digit for each of a broker's messages: `1` if its key is leaving the queue, and
     /// `0` if the message must move there.
     async fn draining(&self, consumer: &str, references: &str) -> Result<String, InboxError>;
+}
+
+/// The isolation level of a handler's transaction. It displays as SQL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Isolation {
+    /// `READ COMMITTED`.
+    ReadCommitted,
+    /// `REPEATABLE READ`.
+    RepeatableRead,
+    /// `SERIALIZABLE`.
+    Serializable,
+}
+
+impl fmt::Display for Isolation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::ReadCommitted => "read committed",
+            Self::RepeatableRead => "repeatable read",
+            Self::Serializable => "serializable",
+        })
+    }
+}
+
+/// The arguments of `inbox_record_failure`.
+#[derive(Clone, Copy, Debug)]
+pub struct InboxFailure<'a> {
+    /// The message's id.
+    pub id: Uuid,
+    /// Its type, which is empty if it has none.
+    pub event_type: &'a str,
+    /// Where its handler failed.
+    pub trace: Option<&'a str>,
 }
 
 /// The arguments of `inbox_fetch_lanes`.

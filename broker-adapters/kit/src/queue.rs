@@ -55,6 +55,11 @@ pub trait Queue: Send + Sync + 'static {
         let _ = most;
     }
 
+    /// See [`Source::broker_kind`].
+    fn broker_kind(&self) -> &'static str {
+        "other"
+    }
+
     /// Requeues the unsettled deliveries. Called once, when nothing more is received.
     async fn close(&self) {}
 }
@@ -348,6 +353,10 @@ impl<Q: Queue> Source for QueueSource<Q> {
     fn window(&self) -> Option<usize> {
         let terms = self.shared.terms.get();
         Some(terms.map_or(HELD_MAX, |terms| terms.max_pending))
+    }
+
+    fn broker_kind(&self) -> &'static str {
+        self.shared.queue.broker_kind()
     }
 
     fn is_subscribed(&self) -> bool {

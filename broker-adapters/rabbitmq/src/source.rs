@@ -140,6 +140,10 @@ impl RabbitQueue {
 impl Queue for RabbitQueue {
     type Tag = Tag;
 
+    fn broker_kind(&self) -> &'static str {
+        "rabbitmq"
+    }
+
     async fn receive(&self, most: usize) -> Result<Vec<Delivery<Tag>>, SourceError> {
         let mut reading = self.reading.lock().await;
         let Some(open) = &mut *reading else {

@@ -97,7 +97,7 @@ mod trace;
 pub use commitsend_lite::{
     Class, Connections, Database, Delivery, Dialect, Driver, DriverError, HandlerError, HandlerTx,
     Handlers, Outbox, OutboxError, PoolUsage, Reply, Row, TopicPartition, Transactional,
-    UnknownTypeError, WithoutTransaction, blocking, migrate,
+    UnknownTypeError, WithoutTransaction, blocking, migrate, migrate_at_least,
 };
 pub use identity::message_id;
 pub use outbox_core::{
@@ -122,7 +122,7 @@ pub use outbox_consumer::{
     Replies, UnknownTypePolicy, Waiting, record_id, reply,
 };
 #[cfg(feature = "consumer")]
-pub use outbox_core::{Alert, AlertSink, Rate};
+pub use outbox_core::{Alert, AlertSink, Isolation, Rate};
 #[cfg(feature = "redis")]
 pub use outbox_redis::RedisInbox;
 #[cfg(feature = "zookeeper")]

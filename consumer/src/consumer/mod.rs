@@ -9,7 +9,8 @@ use std::time::Duration;
 use commitsend_lite::{Delivery, Handlers, WithoutTransaction};
 use outbox_core::limits::NAME_BYTES_MAX;
 use outbox_core::{
-    AlertSink, Inbox, InboxSource, InvalidPattern, Rate, Record, RetryPolicy, Source, TopicPattern,
+    AlertSink, Inbox, InboxSource, InvalidPattern, Isolation, Rate, Record, RetryPolicy, Source,
+    TopicPattern,
 };
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -20,6 +21,7 @@ use crate::handler::{DeadRecord, Handler, HandlerError, HandlerTx};
 use crate::jobs::Process;
 use crate::limits;
 use crate::metrics::Metrics;
+use crate::monitoring::activity::Activity;
 use crate::monitoring::health::{Health, StopOnDrop};
 use crate::monitoring::notices::Notices;
 use crate::settings::{DeadPolicy, Settings, UnknownTypePolicy};
@@ -166,6 +168,13 @@ impl<I: Inbox> Consumer<I> {
     /// Default 8, or fewer in a small pool. Other handlers have one each, and ignore this.
     pub fn connections(mut self, connections: usize) -> Self {
         self.settings.connections = Some(connections);
+        self
+    }
+
+    /// The level of handlers' transactions. With it, a serialization failure or a deadlock uses no
+    /// attempt. Default: `READ COMMITTED` on PostgreSQL, and the pool's level on MySQL.
+    pub fn isolation(mut self, level: Isolation) -> Self {
+        self.settings.isolation = Some(level);
         self
     }
 
@@ -374,6 +383,7 @@ impl<I: Inbox> Consumer<I> {
             metrics: Arc::new(Metrics::new(&applier.consumer)),
             process: Process::new(&applier.consumer, self.settings.workers, batch),
             pool: Pool::new(&applier.inbox, &self.settings),
+            activity: Activity::new(&*self.source, self.patterns, self.settings.workers),
             delay_warnings: DelayWarnings::default(),
             applier,
             patterns,

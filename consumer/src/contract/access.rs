@@ -38,7 +38,10 @@ pub(crate) async fn check<I: Inbox>(
             Ok(true)
         }
         InboxAccess::Tables(reason)
-            if !state.settings.block_key && state.settings.transactional && state.has_broker =>
+            if !state.settings.block_key
+                && state.settings.transactional
+                && state.settings.isolation.is_none()
+                && state.has_broker =>
         {
             tracing::warn!(consumer, "attempts are counted in memory: {reason}");
             Ok(false)

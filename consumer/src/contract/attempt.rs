@@ -3,12 +3,12 @@
 use std::ops::Range;
 use std::pin::pin;
 
-use outbox_core::{Class, EndedTransaction, Inbox, InboxCommitError, InboxTicket};
+use outbox_core::{Class, EndedTransaction, Inbox, InboxCommitError, InboxTicket, Record};
 use tokio::time::{Instant, timeout};
 
 use super::claim::Claim;
 use super::verdict::Verdict;
-use crate::handler::{HandlerError, Postponement, is_unknown_type};
+use crate::handler::{HandlerError, Postponement, is_unknown_type, trace_of};
 use crate::jobs::job::{Failure, Job};
 use crate::limits;
 use crate::state::State;
@@ -38,6 +38,20 @@ pub(super) enum Attempt<Tx> {
     /// The database failed before a handler got a transaction.
     NotStarted(String),
     Failed(Failed),
+}
+
+impl<Tx> Attempt<Tx> {
+    /// Returns the records that it has applied, or the one that has failed alone.
+    pub(super) fn handled<'a>(&self, jobs: &'a [Job]) -> Vec<&'a Record> {
+        match self {
+            Self::Committed(verdicts, _) => std::iter::zip(jobs, verdicts)
+                .filter(|(_, verdict)| **verdict == Verdict::Apply)
+                .map(|(job, _)| &*job.record)
+                .collect(),
+            Self::Failed(failed) if failed.call == (0..1) => vec![&*jobs[failed.claimed[0]].record],
+            _ => Vec::new(),
+        }
+    }
 }
 
 /// A handler, the verification or the commit failed.
@@ -186,6 +200,7 @@ impl Failed {
         Self {
             failure: Failure {
                 error,
+                trace: None,
                 is_permanent: false,
                 ticket: ticket.map(|ticket| ticket.ticket.clone()),
             },
@@ -204,6 +219,7 @@ impl Failed {
 
     /// Takes the text and the class of the handler's error, unless it has ended its transaction.
     pub(super) fn reported_as(mut self, error: &HandlerError) -> Self {
+        self.failure.trace = trace_of(error);
         if !self.has_ended {
             self.failure.error = error.to_string();
             self.failure.is_permanent = error.class() == Class::Permanent;

@@ -76,7 +76,7 @@ impl Claim {
         Ok(None)
     }
 
-    /// Claims the messages in `tx`, or else in a new transaction.
+    /// Claims the messages for a handler, in `tx` or else in a new transaction.
     pub(super) async fn begin<I: Inbox>(
         &self,
         state: &State<I>,
@@ -86,6 +86,17 @@ impl Claim {
             Some(tx) => tx,
             None => with_timeout("begin", state.applier.inbox.begin()).await?,
         };
+        if let Some(level) = state.settings.isolation {
+            with_timeout("begin", state.contract().isolate(&mut tx, level)).await?;
+        }
+        self.claim(state, tx).await
+    }
+
+    async fn claim<I: Inbox>(
+        &self,
+        state: &State<I>,
+        mut tx: I::Tx,
+    ) -> Result<(I::Tx, InboxTicket, Vec<Verdict>), String> {
         let ticket = state.claim(&mut tx, self.arguments(state)).await?;
         let verdicts = self.verdicts(&ticket.verdicts)?;
         Ok((tx, ticket, verdicts))
@@ -97,7 +108,8 @@ impl Claim {
         state: &State<I>,
     ) -> Result<Vec<Verdict>, String> {
         let _permit = state.pool.permit().await;
-        let (tx, _, verdicts) = self.begin(state, None).await?;
+        let tx = with_timeout("begin", state.applier.inbox.begin()).await?;
+        let (tx, _, verdicts) = self.claim(state, tx).await?;
         let commit = state.contract().commit_claimed(tx, None, false);
         match timeout(limits::INBOX_TIMEOUT, commit).await {
             Ok(Ok(_)) => Ok(verdicts),

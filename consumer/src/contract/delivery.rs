@@ -18,6 +18,7 @@ use super::verdict::Verdict;
 use crate::handler::{HandlerError, HandlerTx, Loan, guarded};
 use crate::jobs::job::Job;
 use crate::state::State;
+use crate::state::delays::conflict_pause;
 use crate::state::outages::{INBOX, Outages};
 use crate::transaction::{HandlerFailed, KEPT};
 
@@ -201,7 +202,8 @@ impl<Tx: Send + 'static> Closing<Tx> {
                     Err(error) => error,
                 };
                 drop(permit);
-                sleep(outages.failed(INBOX, error)).await;
+                let pause = conflict_pause(&error);
+                sleep(pause.unwrap_or_else(|| outages.failed(INBOX, error))).await;
             }
         });
         let late = || Err("the handler ended before its closing transaction began".to_owned());

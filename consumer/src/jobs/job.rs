@@ -83,6 +83,7 @@ pub(crate) enum Origin {
 #[derive(Debug)]
 pub(crate) struct Failure {
     pub(crate) error: String,
+    pub(crate) trace: Option<String>,
     pub(crate) is_permanent: bool,
     /// `None` if the commit failed.
     pub(crate) ticket: Option<String>,
@@ -168,6 +169,7 @@ impl Job {
         let envelope = Envelope::read(&row.envelope);
         let unreadable = envelope.as_ref().err().map(|error| Failure {
             error: format!("the deferred message's envelope cannot be read: {error}"),
+            trace: None,
             is_permanent: true,
             ticket: None,
         });

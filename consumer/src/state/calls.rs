@@ -68,14 +68,26 @@ impl<I: Inbox> State<I> {
             .ok_or_else(|| gone.to_owned())
     }
 
-    /// Returns whether a process of the consumer crashed lately.
-    pub(crate) async fn heartbeat(&self, beat: InboxHeartbeat<'_>) -> Result<bool, String> {
-        let (run, every) = (self.process.run, self.settings.report_interval);
-        let call: Call<'_, _> = match self.runs() {
-            Some(runs) => on_reserved!(self, runs, |tx| runs.run_heartbeat(tx, beat, run, every)),
-            None => self.contract().heartbeat(beat),
+    /// Returns whether a process of the consumer crashed lately. If it `reports`, it also sends the
+    /// process's activity.
+    pub(crate) async fn heartbeat(
+        &self,
+        beat: InboxHeartbeat<'_>,
+        reports: bool,
+    ) -> Result<bool, String> {
+        let Some(runs) = self.runs() else {
+            return with_timeout("heartbeat", self.contract().heartbeat(beat)).await;
         };
-        with_timeout("heartbeat", call).await
+        let (run, every) = (self.process.run, self.settings.report_interval);
+        let report = reports.then(|| self.activity.report());
+        let report = report.as_deref();
+        let call: Call<'_, _> = on_reserved!(self, runs, |tx| runs
+            .run_heartbeat(tx, beat, run, every, report));
+        let (careful, response) = with_timeout("heartbeat", call).await?;
+        if let Some(response) = response {
+            self.activity.receive(self.consumer(), &response)?;
+        }
+        Ok(careful)
     }
 
     /// Records an attempt. Returns nothing if it may begin, and otherwise each message's suspect

@@ -6,6 +6,7 @@ use chrono::Utc;
 use outbox_core::{Inbox, Record};
 
 use super::{LOGGER, State};
+use crate::backoff::outage_pause;
 use crate::handler::Postponement;
 use crate::limits::DELAY_MAX;
 use crate::monitoring::throttle::Throttle;
@@ -17,6 +18,14 @@ const DELAY_USUAL_MAX: Duration = Duration::from_secs(86_400);
 const DEPLOY_MAX: Duration = Duration::from_secs(15 * 60);
 const UNKNOWN_WAIT_MIN: Duration = Duration::from_secs(1);
 const UNKNOWN_WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// The servers' texts for a serialization failure or a deadlock. Not every driver reveals the SQLSTATE.
+const CONFLICTS: [&str; 4] = [
+    "could not serialize access",
+    "deadlock detected",
+    "Deadlock found when trying to get lock",
+    "Record has changed since last read",
+];
 
 #[derive(Default)]
 pub(crate) struct DelayWarnings {
@@ -30,6 +39,14 @@ pub(crate) fn unknown_type_wait(record: &Record) -> Option<Postponement> {
     let age = (Utc::now() - record.timestamp).abs().to_std().ok()?;
     let wait = (age / 4).clamp(UNKNOWN_WAIT_MIN, UNKNOWN_WAIT_MAX);
     (age <= DEPLOY_MAX).then_some(Postponement::UnknownType(wait))
+}
+
+/// Returns a short wait if another transaction has caused `error`.
+pub(crate) fn conflict_pause(error: &str) -> Option<Duration> {
+    CONFLICTS
+        .iter()
+        .any(|text| error.contains(text))
+        .then(|| outage_pause(1))
 }
 
 impl<I: Inbox> State<I> {

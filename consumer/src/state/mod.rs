@@ -20,6 +20,7 @@ use crate::identity::record_id;
 use crate::jobs::Process;
 use crate::limits;
 use crate::metrics::Metrics;
+use crate::monitoring::activity::Activity;
 use crate::monitoring::health::Health;
 use crate::monitoring::notices::{Notice, Notices};
 use crate::reader::acks::Acks;
@@ -39,6 +40,7 @@ pub(crate) struct State<I: Inbox> {
     pub(crate) acks: Arc<Acks>,
     pub(crate) pacer: Option<SharedPacer>,
     pub(crate) process: Process,
+    pub(crate) activity: Activity,
     pub(crate) pool: pool::Pool<I::Tx>,
     pub(crate) delay_warnings: delays::DelayWarnings,
     /// Records that were applied, skipped, deferred or dead-lettered.
@@ -93,17 +95,25 @@ impl<I: Inbox> State<I> {
         Some((next - now).to_std().unwrap_or_default())
     }
 
-    pub(crate) fn retrying(&self, record: &Record, attempts: u32, delay: Duration, error: &str) {
+    pub(crate) fn retrying(
+        &self,
+        record: &Record,
+        attempts: u32,
+        delay: Duration,
+        error: &str,
+        trace: Option<&str>,
+    ) {
         self.metrics.retries.increment(1);
         tracing::warn!(
             target: LOGGER,
             consumer = self.consumer(), place = %place(record), attempts, ?delay, error,
+            id = %record_id(record), event_type = record.event_type(), trace,
             "record failed; retrying"
         );
     }
 
     /// Reports a dead letter that is committed, and calls the callback.
-    pub(crate) async fn report_dead_letter(&self, dead: &DeadRecord) {
+    pub(crate) async fn report_dead_letter(&self, dead: &DeadRecord, trace: Option<&str>) {
         self.metrics.dead.increment(1);
         let (consumer, id) = (self.consumer(), dead.id);
         let text = format!(
@@ -112,7 +122,8 @@ impl<I: Inbox> State<I> {
             dead.attempts,
             dead.error
         );
-        tracing::error!(target: LOGGER, "{}", one_line(&text));
+        let event_type = dead.record.event_type();
+        tracing::error!(target: LOGGER, event_type, trace, "{}", one_line(&text));
         self.notices.send(Notice::Dead(text));
         let Some(callback) = &self.settings.on_dead_letter else {
             return;

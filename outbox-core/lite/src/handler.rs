@@ -3,6 +3,7 @@
 use std::error::Error as StdError;
 use std::fmt;
 use std::ops::{Deref, DerefMut};
+use std::panic::Location;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -101,27 +102,33 @@ pub struct HandlerError {
     class: Class,
     delay: Option<Duration>,
     source: Box<dyn StdError + Send + Sync>,
+    /// Where it was made, such as at a `?`.
+    frames: String,
 }
 
 impl HandlerError {
     /// The record can never succeed, and is dead-lettered at once.
+    #[track_caller]
     pub fn permanent(error: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
         Self::new(Class::Permanent, error.into())
     }
 
     /// The record may succeed later, and is retried under the retry policy.
+    #[track_caller]
     pub fn transient(error: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
         Self::new(Class::Transient, error.into())
     }
 
     /// Something that the handler calls is unavailable. The record uses no attempt, and its key
     /// waits for a backoff that grows with the outage.
+    #[track_caller]
     pub fn outage(error: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
         Self::new(Class::Outage, error.into())
     }
 
     /// The record is tried again after `delay`, such as a `Retry-After`. It uses no attempt, and
     /// its key waits. The error's class is [`Class::Outage`].
+    #[track_caller]
     pub fn retry_after(delay: Duration, error: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
         Self {
             delay: Some(delay),
@@ -129,11 +136,13 @@ impl HandlerError {
         }
     }
 
+    #[track_caller]
     fn new(class: Class, source: Box<dyn StdError + Send + Sync>) -> Self {
         Self {
             class,
             delay: None,
             source,
+            frames: crate::stack::frames(Location::caller()),
         }
     }
 
@@ -141,6 +150,7 @@ impl HandlerError {
     pub(crate) fn copy(&self) -> Self {
         Self {
             source: self.to_string().into(),
+            frames: self.frames.clone(),
             ..*self
         }
     }
@@ -161,9 +171,24 @@ impl HandlerError {
     }
 }
 
+/// Replaces the place of an error that the consumer has made for a handler.
+pub fn with_frames(error: HandlerError, frames: String) -> HandlerError {
+    HandlerError { frames, ..error }
+}
+
+/// Returns the error's causes, each shortened, and then where it was made.
+pub fn trace(error: &HandlerError) -> String {
+    let mut trace = String::new();
+    for cause in std::iter::successors(error.source.source(), |&cause| cause.source()).take(8) {
+        trace += &format!("caused by: {:.200}\n", cause.to_string());
+    }
+    trace + &error.frames
+}
+
 // `HandlerError` does not implement `std::error::Error`, because this conversion would then overlap
 // with `From<T> for T`.
 impl<E: Into<Box<dyn StdError + Send + Sync>>> From<E> for HandlerError {
+    #[track_caller]
     fn from(error: E) -> Self {
         let source = error.into();
         let class = match source.is::<serde_json::Error>() || source.is::<UnknownTypeError>() {

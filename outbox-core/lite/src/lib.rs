@@ -66,6 +66,7 @@ mod outbox;
 mod record;
 #[cfg(feature = "runtime")]
 mod schedule;
+mod stack;
 mod timer;
 mod trace;
 mod writes;
@@ -82,7 +83,7 @@ pub use handler::{Class, HandlerError, HandlerTx, UnknownTypeError};
 pub use handlers::Handlers;
 pub use invalid::InvalidMessage;
 pub use message::{Headers, Message, RESERVED_HEADERS};
-pub use migrate::migrate;
+pub use migrate::{migrate, migrate_at_least};
 pub use outbox::Outbox;
 pub use record::{Record, TopicPartition};
 #[cfg(feature = "runtime")]
@@ -99,7 +100,8 @@ pub mod internal {
     pub use crate::conventions::decode_key;
     pub use crate::delivery::{delivery, EndClosing};
     pub use crate::error::{describe, setup_hint};
-    pub use crate::handler::Loan;
+    pub use crate::handler::{trace, with_frames, Loan};
+    pub use crate::stack::frames;
     #[cfg(feature = "runtime")]
     pub use crate::timer::recurring;
 }

@@ -31,6 +31,26 @@ pub async fn migrate(mut connection: impl Driver) -> Result<(), OutboxError> {
     migrated.map_err(OutboxError::Database)
 }
 
+/// Like [`migrate`], for a migration that names the schema `version` that the application needs.
+///
+/// # Errors
+/// [`OutboxError::Setup`] before any change, if this crate's schema is older.
+pub async fn migrate_at_least(connection: impl Driver, version: u32) -> Result<(), OutboxError> {
+    let own = match connection.dialect() {
+        Dialect::Postgres => version_of(POSTGRES),
+        Dialect::MySql => version_of(MYSQL),
+        Dialect::Other => return Err(OutboxError::Unsupported),
+    };
+    if own < version {
+        return Err(OutboxError::Setup {
+            hint: "upgrade the crate. PostgreSQL and MySQL have separate version numbers",
+            source: format!("schema version {version} is required, but this crate has {own}")
+                .into(),
+        });
+    }
+    migrate(connection).await
+}
+
 async fn on_mysql(connection: &mut dyn Driver) -> Result<(), DriverError> {
     if is_current(connection).await {
         return Ok(());
@@ -53,7 +73,7 @@ async fn on_mysql(connection: &mut dyn Driver) -> Result<(), DriverError> {
 async fn is_current(connection: &mut dyn Driver) -> bool {
     let rows = connection.query(INSTALLED, &Row::new()).await;
     let installed = rows.and_then(|rows| column::<u32>(&rows, 0));
-    installed.is_ok_and(|installed| installed >= mysql_version())
+    installed.is_ok_and(|installed| installed >= version_of(MYSQL))
 }
 
 /// The script's first statement saves the session's settings, and its last one restores them.
@@ -73,8 +93,8 @@ async fn run_script(connection: &mut dyn Driver) -> Result<(), DriverError> {
     result.and(connection.execute(restore).await)
 }
 
-fn mysql_version() -> u32 {
-    let mut words = MYSQL.split([' ', '.']);
+fn version_of(script: &str) -> u32 {
+    let mut words = script.split([' ', '.']);
     let version = words.find_map(|word| word.parse().ok());
     version.expect("the script's first line has its version")
 }

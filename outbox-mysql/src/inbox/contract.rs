@@ -6,10 +6,11 @@ use async_trait::async_trait;
 use outbox_core::store_rules::error_text;
 use outbox_core::{
     Deferral, DeferralOutcome, DeferredMessage, EndedTransaction, Inbox, InboxAccess, InboxClaim,
-    InboxCommitError, InboxContract, InboxError, InboxHeartbeat, InboxRuns, InboxTicket, PoolUsage,
+    InboxCommitError, InboxContract, InboxError, InboxFailure, InboxHeartbeat, InboxRuns,
+    InboxTicket, Isolation, PoolUsage,
 };
 use sqlx::mysql::{MySql, MySqlRow};
-use sqlx::{Connection, Decode, Executor, MySqlConnection, Row, Transaction};
+use sqlx::{AssertSqlSafe, Connection, Decode, Executor, MySqlConnection, Row, Transaction};
 use tokio::time::timeout;
 use uuid::Uuid;
 
@@ -66,10 +67,11 @@ impl MySqlInbox {
     }
 
     /// Calls `outbox_inbox_requeue` with `uses_attempt`, and `outbox_inbox_defer` without.
-    async fn take_over(
+    pub(super) async fn take_over(
         &self,
         deferral: Deferral<'_>,
         uses_attempt: Option<bool>,
+        failure: Option<InboxFailure<'_>>,
     ) -> Result<DeferralOutcome, InboxError> {
         let record = deferral.record;
         let headers =
@@ -97,6 +99,16 @@ impl MySqlInbox {
         let deferred = async {
             let mut tx = self.pool.begin().await?;
             let rows = tx.fetch_all(call).await?;
+            if let Some(failure) = failure
+                && text(value(&rows, 0)?) != "done"
+            {
+                let call = sqlx::query("call outbox_inbox_record_failure(?, ?, ?, ?)")
+                    .bind(deferral.consumer.as_bytes())
+                    .bind(failure.id.simple().to_string().into_bytes())
+                    .bind(failure.event_type.as_bytes())
+                    .bind(failure.trace.map(str::as_bytes));
+                tx.execute(call).await?;
+            }
             tx.commit().await?;
             Ok((value(&rows, 0)?, value(&rows, 1)?, value(&rows, 2)?))
         };
@@ -263,7 +275,7 @@ impl InboxContract<Tx> for MySqlInbox {
     }
 
     async fn defer(&self, deferral: Deferral<'_>) -> Result<DeferralOutcome, InboxError> {
-        self.take_over(deferral, None).await
+        self.take_over(deferral, None, None).await
     }
 
     async fn due(&self, consumer: &str) -> Result<Vec<DeferredMessage>, InboxError> {
@@ -293,7 +305,7 @@ impl InboxContract<Tx> for MySqlInbox {
         deferral: Deferral<'_>,
         uses_attempt: bool,
     ) -> Result<DeferralOutcome, InboxError> {
-        self.take_over(deferral, Some(uses_attempt)).await
+        self.take_over(deferral, Some(uses_attempt), None).await
     }
 
     async fn heartbeat(&self, heartbeat: InboxHeartbeat<'_>) -> Result<bool, InboxError> {
@@ -308,6 +320,15 @@ impl InboxContract<Tx> for MySqlInbox {
         );
         let script = Sql::join(report.into_iter().chain([call]), "; ", "");
         value(&self.fetch(script).await.map_err(failed)?, 0).map_err(failed)
+    }
+
+    async fn isolate(&self, tx: &mut Tx, level: Isolation) -> Result<(), InboxError> {
+        // The level can only be set between transactions.
+        let begin = format!("commit; set transaction isolation level {level}; start transaction");
+        tx.execute(AssertSqlSafe(begin))
+            .await
+            .map(drop)
+            .map_err(failed)
     }
 
     fn runs(&self) -> Option<&dyn InboxRuns<Tx>> {

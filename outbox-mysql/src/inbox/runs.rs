@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use outbox_core::{
-    DeferredMessage, Inbox, InboxClaim, InboxContract, InboxError, InboxFetch, InboxHeartbeat,
-    InboxRuns, InboxTicket,
+    Deferral, DeferralOutcome, DeferredMessage, Inbox, InboxClaim, InboxContract, InboxError,
+    InboxFailure, InboxFetch, InboxHeartbeat, InboxRuns, InboxTicket,
 };
 use sqlx::Executor;
 use uuid::Uuid;
@@ -53,9 +53,10 @@ impl InboxRuns<Tx> for MySqlInbox {
         heartbeat: InboxHeartbeat<'_>,
         run: Uuid,
         interval: Duration,
-    ) -> Result<bool, InboxError> {
+        report: Option<&str>,
+    ) -> Result<(bool, Option<String>), InboxError> {
         let (consumer, instance) = (heartbeat.consumer, heartbeat.instance);
-        let report = heartbeat.report.map(|r| report_call(consumer, instance, r));
+        let backlog = heartbeat.report.map(|r| report_call(consumer, instance, r));
         let call = sql!(
             "call outbox_inbox_run_heartbeat({consumer}, {instance}, {run}, {event}, {lost}, {ms})",
             consumer,
@@ -65,7 +66,15 @@ impl InboxRuns<Tx> for MySqlInbox {
             lost = heartbeat.lost,
             ms = millis(interval)
         );
-        let script = Sql::join(report.into_iter().chain([call]), "; ", "");
+        let report = report.map(|report| {
+            sql!(
+                "call outbox_inbox_run_report({consumer}, {run}, {report})",
+                consumer,
+                run = run.simple().to_string(),
+                report
+            )
+        });
+        let script = Sql::join(backlog.into_iter().chain([call]).chain(report), "; ", "");
         let rows = match reserved {
             Some(reserved) => {
                 let script = sql!("start transaction; {script}; commit", script);
@@ -73,7 +82,22 @@ impl InboxRuns<Tx> for MySqlInbox {
             }
             None => self.fetch(script).await,
         };
-        value(&rows.map_err(failed)?, 0).map_err(failed)
+        let rows = rows.map_err(failed)?;
+        let response = rows.get(1..2).map(|row| value(row, 0).map(text));
+        Ok((
+            value(&rows, 0).map_err(failed)?,
+            response.transpose().map_err(failed)?,
+        ))
+    }
+
+    async fn requeue_failed(
+        &self,
+        deferral: Deferral<'_>,
+        uses_attempt: bool,
+        failure: InboxFailure<'_>,
+    ) -> Result<DeferralOutcome, InboxError> {
+        self.take_over(deferral, Some(uses_attempt), Some(failure))
+            .await
     }
 
     async fn record(

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use outbox_core::{
     ConsumerReport, Deferral, DeferralOutcome, DeferredMessage, EndedTransaction, InboxAccess,
     InboxClaim, InboxCommitError, InboxContract, InboxError, InboxHeartbeat, InboxRuns,
-    InboxTicket, PoolUsage,
+    InboxTicket, Isolation, PoolUsage,
 };
 use outbox_migrations::{in_schema, quote_identifier, quote_literal};
 use sqlx::postgres::{PgArguments, PgRow, Postgres};
@@ -140,7 +140,7 @@ impl PostgresInbox {
         Ok(outcome)
     }
 
-    async fn take_over_in(
+    pub(super) async fn take_over_in(
         &self,
         tx: &mut PgConnection,
         deferral: Deferral<'_>,
@@ -402,7 +402,13 @@ impl InboxContract<Tx> for PostgresInbox {
     }
 
     async fn heartbeat(&self, heartbeat: InboxHeartbeat<'_>) -> Result<bool, InboxError> {
-        self.commit_heartbeat(heartbeat, None).await
+        Ok(self.commit_heartbeat(heartbeat, None).await?.0)
+    }
+
+    async fn isolate(&self, tx: &mut Tx, level: Isolation) -> Result<(), InboxError> {
+        let set = AssertSqlSafe(format!("set transaction isolation level {level}"));
+        let set = tx.execute(set).await;
+        set.map(drop).map_err(|error| self.convert_error(error))
     }
 
     fn runs(&self) -> Option<&dyn InboxRuns<Tx>> {

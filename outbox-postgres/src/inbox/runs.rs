@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use outbox_core::{
-    DeferredMessage, Inbox, InboxClaim, InboxContract, InboxError, InboxFetch, InboxHeartbeat,
-    InboxRuns, InboxTicket,
+    Deferral, DeferralOutcome, DeferredMessage, Inbox, InboxClaim, InboxContract, InboxError,
+    InboxFailure, InboxFetch, InboxHeartbeat, InboxRuns, InboxTicket,
 };
 use outbox_migrations::{quote_identifier, quote_literal};
 use sqlx::{AssertSqlSafe, Executor, PgConnection, Row};
@@ -13,7 +13,10 @@ use uuid::Uuid;
 
 use super::contract::{FETCH, Tx, int, long, ticket, value};
 use super::{BEGIN, PostgresInbox};
-use crate::connect::charset::storable;
+use crate::connect::charset::{Charset, storable};
+
+/// A run, the interval of its heartbeats, and its report.
+type Run<'a> = (Uuid, Duration, Option<&'a str>);
 
 #[async_trait]
 #[outbox_macros::outline]
@@ -51,17 +54,39 @@ impl InboxRuns<Tx> for PostgresInbox {
         heartbeat: InboxHeartbeat<'_>,
         run: Uuid,
         interval: Duration,
-    ) -> Result<bool, InboxError> {
-        let run = Some((run, interval));
+        report: Option<&str>,
+    ) -> Result<(bool, Option<String>), InboxError> {
+        let run = Some((run, interval, report));
         let Some(reserved) = reserved else {
             return self.commit_heartbeat(heartbeat, run).await;
         };
         let sent = async {
             reserved.execute(BEGIN).await?;
-            let careful = self.heartbeat_in(reserved, heartbeat, run).await?;
-            reserved.execute("commit").await.map(|_| careful)
+            let response = self.heartbeat_in(reserved, heartbeat, run).await?;
+            reserved.execute("commit").await.map(|_| response)
         };
         sent.await.map_err(|error| self.convert_error(error))
+    }
+
+    async fn requeue_failed(
+        &self,
+        deferral: Deferral<'_>,
+        uses_attempt: bool,
+        failure: InboxFailure<'_>,
+    ) -> Result<DeferralOutcome, InboxError> {
+        let mut tx = self.begin_own(BEGIN).await?;
+        let outcome = self
+            .take_over_in(&mut tx, deferral, Some(uses_attempt))
+            .await?;
+        let committed = async {
+            if outcome != DeferralOutcome::Done {
+                self.record_failure(&mut tx, deferral.consumer, failure)
+                    .await?;
+            }
+            tx.commit().await
+        };
+        committed.await.map_err(|error| self.convert_error(error))?;
+        Ok(outcome)
     }
 
     async fn record(
@@ -117,15 +142,32 @@ impl InboxRuns<Tx> for PostgresInbox {
 }
 
 impl PostgresInbox {
+    async fn record_failure(
+        &self,
+        tx: &mut PgConnection,
+        consumer: &str,
+        failure: InboxFailure<'_>,
+    ) -> sqlx::Result<()> {
+        let texts = [failure.event_type, failure.trace.unwrap_or_default()];
+        let charset = Charset::probe(tx, &texts).await?;
+        let query = self
+            .call("select {schema}.inbox_record_failure($1, $2, $3, $4)")
+            .bind(consumer)
+            .bind(failure.id)
+            .bind(charset.text(failure.event_type))
+            .bind(failure.trace.map(|trace| charset.text(trace)));
+        query.execute(tx).await.map(drop)
+    }
+
     pub(super) async fn commit_heartbeat(
         &self,
         heartbeat: InboxHeartbeat<'_>,
-        run: Option<(Uuid, Duration)>,
-    ) -> Result<bool, InboxError> {
+        run: Option<Run<'_>>,
+    ) -> Result<(bool, Option<String>), InboxError> {
         let mut tx = self.begin_own(BEGIN).await?;
         let sent = async {
-            let careful = self.heartbeat_in(&mut tx, heartbeat, run).await?;
-            tx.commit().await.map(|()| careful)
+            let response = self.heartbeat_in(&mut tx, heartbeat, run).await?;
+            tx.commit().await.map(|()| response)
         };
         sent.await.map_err(|error| self.convert_error(error))
     }
@@ -135,14 +177,14 @@ impl PostgresInbox {
         &self,
         tx: &mut PgConnection,
         heartbeat: InboxHeartbeat<'_>,
-        run: Option<(Uuid, Duration)>,
-    ) -> sqlx::Result<bool> {
+        run: Option<Run<'_>>,
+    ) -> sqlx::Result<(bool, Option<String>)> {
         let (consumer, instance) = (heartbeat.consumer, storable(tx, heartbeat.instance).await?);
         if let Some(report) = heartbeat.report {
             self.write_report(tx, consumer, &instance, report).await?;
         }
         let query = match run {
-            Some((run, interval)) => self
+            Some((run, interval, _)) => self
                 .call("select {schema}.inbox_run_heartbeat($3, $4, $1, $5, $6, $2)")
                 .bind(run)
                 .bind(long(interval.as_millis())),
@@ -150,6 +192,12 @@ impl PostgresInbox {
         };
         let query = query.bind(consumer).bind(instance);
         let query = query.bind(heartbeat.event).bind(long(heartbeat.lost));
-        query.fetch_one(tx).await?.try_get(0)
+        let careful: bool = query.fetch_one(&mut *tx).await?.try_get(0)?;
+        let Some((run, _, Some(report))) = run else {
+            return Ok((careful, None));
+        };
+        let query = self.call("select {schema}.inbox_run_report($1, $2, $3)");
+        let query = query.bind(consumer).bind(run).bind(report);
+        Ok((careful, query.fetch_one(tx).await?.try_get(0)?))
     }
 }

@@ -96,6 +96,10 @@ impl KafkaSource {
 #[async_trait]
 #[outbox_macros::outline]
 impl Source for KafkaSource {
+    fn broker_kind(&self) -> &'static str {
+        "kafka"
+    }
+
     async fn partitions(
         &self,
         topics: &[TopicPattern],

@@ -8,7 +8,8 @@ use commitsend_lite::{Database, Dialect, Driver, DriverError, OutboxError, Row};
 use outbox_core::store_rules::error_text;
 use outbox_core::{
     Deferral, DeferralOutcome, DeferredMessage, EndedTransaction, Inbox, InboxAccess, InboxClaim,
-    InboxCommitError, InboxContract, InboxError, InboxHeartbeat, InboxRuns, InboxTicket, PoolUsage,
+    InboxCommitError, InboxContract, InboxError, InboxFailure, InboxHeartbeat, InboxRuns,
+    InboxTicket, Isolation, PoolUsage,
 };
 use uuid::Uuid;
 
@@ -68,14 +69,19 @@ impl<D: Database> DatabaseInbox<D> {
     }
 
     /// Calls `inbox_requeue` with `uses_attempt`, and `inbox_defer` without.
-    async fn take_over(
+    pub(super) async fn take_over(
         &self,
         deferral: Deferral<'_>,
         uses_attempt: Option<bool>,
+        failure: Option<InboxFailure<'_>>,
     ) -> Result<DeferralOutcome, InboxError> {
-        let rows = match self.take_over_as(deferral, uses_attempt, without_nul).await {
+        let rows = match self
+            .take_over_as(deferral, uses_attempt, failure, without_nul)
+            .await
+        {
             Err(error) if describe(&error).contains("\"UTF8\"") => {
-                self.take_over_as(deferral, uses_attempt, in_ascii).await?
+                self.take_over_as(deferral, uses_attempt, failure, in_ascii)
+                    .await?
             }
             rows => rows?,
         };
@@ -90,6 +96,7 @@ impl<D: Database> DatabaseInbox<D> {
         &self,
         deferral: Deferral<'_>,
         uses_attempt: Option<bool>,
+        failure: Option<InboxFailure<'_>>,
         storable: fn(&str) -> String,
     ) -> Result<Vec<Row>, InboxError> {
         let mut tx = self.begin().await?;
@@ -114,8 +121,19 @@ impl<D: Database> DatabaseInbox<D> {
         let rows = call
             .value("boolean", u8::from(deferral.block_key))
             .table(&mut tx, &["outcome", "attempts", "error"], &[])
-            .await;
-        self.finish(tx, rows).await
+            .await
+            .map_err(InboxError::Other)?;
+        if let Some(failure) = failure
+            && value::<String>(&rows, 0)? != "done"
+        {
+            let call = self
+                .call(&tx, "inbox_record_failure", deferral.consumer)
+                .value("uuid", failure.id.simple())
+                .value("text", storable(failure.event_type))
+                .optional("text", failure.trace.map(storable));
+            call.perform(&mut tx).await.map_err(InboxError::Other)?;
+        }
+        self.commit(tx).await.map(|()| rows)
     }
 }
 
@@ -297,7 +315,7 @@ impl<D: Database> InboxContract<D::Transaction> for DatabaseInbox<D> {
     }
 
     async fn defer(&self, deferral: Deferral<'_>) -> Result<DeferralOutcome, InboxError> {
-        self.take_over(deferral, None).await
+        self.take_over(deferral, None, None).await
     }
 
     async fn due(&self, consumer: &str) -> Result<Vec<DeferredMessage>, InboxError> {
@@ -332,7 +350,7 @@ impl<D: Database> InboxContract<D::Transaction> for DatabaseInbox<D> {
         deferral: Deferral<'_>,
         uses_attempt: bool,
     ) -> Result<DeferralOutcome, InboxError> {
-        self.take_over(deferral, Some(uses_attempt)).await
+        self.take_over(deferral, Some(uses_attempt), None).await
     }
 
     async fn heartbeat(&self, heartbeat: InboxHeartbeat<'_>) -> Result<bool, InboxError> {
@@ -345,6 +363,15 @@ impl<D: Database> InboxContract<D::Transaction> for DatabaseInbox<D> {
             .value("bigint", heartbeat.lost);
         let rows = call.run(&mut tx).await;
         is_true(&self.finish(tx, rows).await?, 0)
+    }
+
+    async fn isolate(&self, tx: &mut D::Transaction, level: Isolation) -> Result<(), InboxError> {
+        let mut set = format!("set transaction isolation level {level}");
+        if tx.dialect() == Dialect::MySql {
+            // The level can only be set between transactions.
+            set = format!("commit; {set}; start transaction");
+        }
+        tx.execute(&set).await.map_err(InboxError::Other)
     }
 
     fn runs(&self) -> Option<&dyn InboxRuns<D::Transaction>> {

@@ -5,8 +5,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use commitsend_lite::{Database, Dialect, Driver};
 use outbox_core::{
-    DeferredMessage, Inbox, InboxClaim, InboxContract, InboxError, InboxFetch, InboxHeartbeat,
-    InboxRuns, InboxTicket,
+    Deferral, DeferralOutcome, DeferredMessage, Inbox, InboxClaim, InboxContract, InboxError,
+    InboxFailure, InboxFetch, InboxHeartbeat, InboxRuns, InboxTicket,
 };
 use uuid::Uuid;
 
@@ -57,7 +57,8 @@ impl<D: Database> InboxRuns<D::Transaction> for DatabaseInbox<D> {
         heartbeat: InboxHeartbeat<'_>,
         run: Uuid,
         interval: Duration,
-    ) -> Result<bool, InboxError> {
+        report: Option<&str>,
+    ) -> Result<(bool, Option<String>), InboxError> {
         let (is_reserved, mut own) = (reserved.is_some(), None);
         let tx = match reserved {
             Some(tx) => begin_on(tx).await.map(|()| tx)?,
@@ -72,12 +73,30 @@ impl<D: Database> InboxRuns<D::Transaction> for DatabaseInbox<D> {
             .value("bigint", heartbeat.lost)
             .value("bigint", long(interval));
         let rows = call.run(tx).await.map_err(InboxError::Other)?;
+        let mut response = None;
+        if let Some(report) = report {
+            let call = self
+                .call(tx, "inbox_run_report", heartbeat.consumer)
+                .value("uuid", run.simple())
+                .value("text", report);
+            response = Some(value(&call.run(tx).await.map_err(InboxError::Other)?, 0)?);
+        }
         if is_reserved {
             commit_on(tx).await?;
         } else if let Some(own) = own {
             self.commit(own).await?;
         }
-        is_true(&rows, 0)
+        Ok((is_true(&rows, 0)?, response))
+    }
+
+    async fn requeue_failed(
+        &self,
+        deferral: Deferral<'_>,
+        uses_attempt: bool,
+        failure: InboxFailure<'_>,
+    ) -> Result<DeferralOutcome, InboxError> {
+        self.take_over(deferral, Some(uses_attempt), Some(failure))
+            .await
     }
 
     async fn record(

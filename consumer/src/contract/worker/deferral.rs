@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use outbox_core::{Deferral, DeferralOutcome, Inbox};
+use outbox_core::{Deferral, DeferralOutcome, Inbox, InboxFailure};
 use tokio::time::Instant;
 
 use super::Worker;
@@ -12,6 +12,7 @@ use crate::backoff::outage_pause;
 use crate::contract::claim::identify;
 use crate::handler::{DeadRecord, Postponement};
 use crate::jobs::job::{Job, Reason};
+use crate::monitoring::activity::reported_type;
 use crate::settings::DeadPolicy;
 use crate::state::End;
 use crate::state::outages::INBOX;
@@ -141,6 +142,18 @@ impl<I: Inbox> Worker<I> {
             .collect();
         let uses_attempt = matches!(reason, Reason::Turn | Reason::Failed(_));
         let (contract, _permit) = (state.contract(), state.pool.permit().await);
+        if let (Some(runs), Some(failure)) = (state.runs(), failure) {
+            let failure = InboxFailure {
+                id: jobs[0].id,
+                event_type: reported_type(&jobs[0].record),
+                trace: failure.trace.as_deref(),
+            };
+            let storing = runs.requeue_failed(deferrals[0], uses_attempt, failure);
+            // A trace that the database rejects must not hold the message up.
+            if let Ok(outcome) = with_timeout("defer", storing).await {
+                return Ok(vec![outcome]);
+            }
+        }
         let storing = match deferrals[..] {
             [only] if state.process.has_queue() => contract.requeue(only, uses_attempt),
             [only] => contract.defer(only),
@@ -173,7 +186,10 @@ impl<I: Inbox> Worker<I> {
                     attempts,
                     error,
                 };
-                state.report_dead_letter(&dead).await;
+                let trace = reason
+                    .failure()
+                    .and_then(|failure| failure.trace.as_deref());
+                state.report_dead_letter(&dead, trace).await;
                 if state.settings.on_dead == DeadPolicy::Stop {
                     return Err(state.stop_at(&dead.record, attempts, &dead.error));
                 }
@@ -183,7 +199,13 @@ impl<I: Inbox> Worker<I> {
             (_, Reason::Postponed(_, Postponement::UnknownType(_)), _) | (.., None) => {}
             (_, reason, Some(delay)) => {
                 if let Reason::Failed(failure) = reason {
-                    state.retrying(&record, attempt, delay, &failure.error);
+                    state.retrying(
+                        &record,
+                        attempt,
+                        delay,
+                        &failure.error,
+                        failure.trace.as_deref(),
+                    );
                 }
                 state.process.wakeups.add(delay);
             }

@@ -13,7 +13,7 @@ use crate::handler::Postponement;
 use crate::jobs::job::{Failure, Reason};
 use crate::settings::{DeadPolicy, UnknownTypePolicy};
 use crate::state::End;
-use crate::state::delays::unknown_type_wait;
+use crate::state::delays::{conflict_pause, unknown_type_wait};
 use crate::state::outages::INBOX;
 
 /// How long a message without a handler waits for a process that has one, beside a broker.
@@ -31,6 +31,10 @@ impl<I: Inbox> Worker<I> {
             failed.failure.is_permanent = false;
             let wait = unknown_type_wait(&self.jobs[call[0]].record);
             failed.postponement = wait.filter(|_| call.len() == 1);
+        }
+        if failed.postponement.is_none() && !failed.failure.is_permanent {
+            let pause = self.conflict_delay(call, &failed.failure);
+            failed.postponement = pause.map(Postponement::RetryAfter);
         }
         let failure = Arc::new(failed.failure);
         for &at in claimed {
@@ -87,6 +91,7 @@ impl<I: Inbox> Worker<I> {
         );
         let failure = Arc::new(Failure {
             error,
+            trace: None,
             is_permanent: !retries,
             ticket: None,
         });
@@ -97,6 +102,17 @@ impl<I: Inbox> Worker<I> {
             Some(wait) => self.postpone(&[0], failure, wait),
             None => self.defer(&[0], &Reason::Failed(failure)),
         }
+    }
+
+    /// A conflict with another transaction never uses a message's last attempt. It uses none if the
+    /// user has chosen an isolation level, at which conflicts are routine.
+    fn conflict_delay(&mut self, call: &[usize], failure: &Failure) -> Option<Duration> {
+        let pause = conflict_pause(&failure.error)?;
+        if self.state.settings.isolation.is_some() {
+            return Some(pause);
+        }
+        let is_last = call.len() == 1 && self.backoff(call[0], failure).is_none();
+        is_last.then_some(self.state.settings.retry.initial)
     }
 
     fn retries_unknown_types(&self) -> bool {
@@ -138,7 +154,13 @@ impl<I: Inbox> Worker<I> {
         let (state, job) = (&self.state, &mut self.jobs[at]);
         let delay =
             delay.ok_or_else(|| state.stop_at(&job.record, job.attempt(), &failure.error))?;
-        state.retrying(&job.record, job.attempt(), delay, &failure.error);
+        state.retrying(
+            &job.record,
+            job.attempt(),
+            delay,
+            &failure.error,
+            failure.trace.as_deref(),
+        );
         job.failures += 1;
         job.pause(delay);
         Ok(())

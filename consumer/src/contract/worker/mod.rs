@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use outbox_core::Inbox;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::attempt::{self, Attempt, Begun};
@@ -20,6 +21,7 @@ use super::delivery;
 use super::verdict::Verdict;
 use crate::jobs::job::{Job, LaneId, Origin, Reason};
 use crate::reader::buffer::BufferReceiver;
+use crate::state::delays::conflict_pause;
 use crate::state::outages::{INBOX, Outages};
 use crate::state::{End, State};
 
@@ -28,6 +30,9 @@ const LOGGER: &str = "outbox_consumer::contract::runner";
 
 /// How long a job waits for the renewal of its lease.
 const LEASE_PAUSE: Duration = Duration::from_millis(100);
+
+/// How often the jobs of a paused consumer check whether it has resumed.
+const RESUME_POLL: Duration = Duration::from_millis(500);
 
 /// Passes what comes from the broker through `buffer` to the scheduler.
 pub(crate) async fn feed<I: Inbox>(state: Arc<State<I>>, mut buffer: BufferReceiver) {
@@ -133,6 +138,14 @@ impl<I: Inbox> Worker<I> {
             let Some(first) = self.jobs.first().filter(|job| job.deferral.is_none()) else {
                 break;
             };
+            if self.state.activity.is_paused() {
+                // Unlike `Job::pause`, this lets the queue take its jobs back.
+                for lane in self.jobs.chunk_by_mut(|a, b| a.lane == b.lane) {
+                    lane[0].not_before = Some(Instant::now() + RESUME_POLL);
+                }
+                self.begun = None;
+                break;
+            }
             if matches!(first.origin, Origin::Unhandled { .. }) {
                 self.unhandled();
                 break;
@@ -154,7 +167,13 @@ impl<I: Inbox> Worker<I> {
                     None
                 }
                 Attempt::Suspected => None,
-                Attempt::NotStarted(error) => Some(error),
+                Attempt::NotStarted(error) => match conflict_pause(&error) {
+                    Some(pause) => {
+                        self.jobs[0].pause(pause);
+                        None
+                    }
+                    None => Some(error),
+                },
                 Attempt::Failed(failed) => self.failed(size, failed).await?,
             };
             match outage {
@@ -186,14 +205,23 @@ impl<I: Inbox> Worker<I> {
             Ok(None) => return Attempt::Suspected,
             Err(error) => return Attempt::NotStarted(error),
         };
-        match &self.completer {
+        let (began, _running) = (
+            Instant::now(),
+            state.activity.start(jobs[0].id, jobs[0].record.clone()),
+        );
+        let attempt = match &self.completer {
             Some(completer) => {
                 delivery::attempt(state, jobs, &claim, completer, &mut self.outages).await
             }
             None => {
                 attempt::attempt(state, jobs, &claim, begun, chains && state.pacer.is_none()).await
             }
-        }
+        };
+        let applied = matches!(attempt, Attempt::Committed(..));
+        state
+            .activity
+            .count(&attempt.handled(jobs), applied, began.elapsed());
+        attempt
     }
 
     fn committed(&mut self, verdicts: &[Verdict]) {

@@ -128,6 +128,9 @@ pub async fn apply(
 ) -> Result<(), HandlerError> {
     let result = tx.apply(record, attempt.try_into()?).await?;
     let (verb, statements) = result.split_once(' ').unwrap_or((&result, ""));
+    if verb == "fail-with" {
+        return Err(HandlerError::transient(format!("{statements}\0")));
+    }
     if verb == "retry-after" {
         let delay = Duration::from_millis(statements.parse::<i64>()?.try_into().unwrap_or(0));
         return Err(HandlerError::retry_after(
