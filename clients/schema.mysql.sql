@@ -15,7 +15,7 @@ set session sql_mode = coalesce((
            'outbox_edited', 'outbox_attempt', 'outbox_sample', 'outbox_import',
            'outbox_audit', 'outbox_prepared', 'outbox_gap', 'outbox_capture',
            'outbox_audit_detail', 'outbox_visit', 'outbox_payload_limit', 'outbox_timer',
-           'outbox_time_zone', 'outbox_dedup', 'outbox_open_alert')
+           'outbox_time_zone', 'outbox_dedup', 'outbox_open_alert', 'outbox_landmark')
     having sum(table_name = 'outbox_migrations') = 0), @@session.sql_mode)$$
 set names utf8mb4 collate utf8mb4_bin$$
 set session sql_mode = 'STRICT_ALL_TABLES,NO_ZERO_DATE,NO_ZERO_IN_DATE,NO_ENGINE_SUBSTITUTION'$$
@@ -4578,6 +4578,79 @@ begin
                else s.interrupted = 0 end;
     call outbox_inbox_delete_records(p_consumer, ids, true);
 end$$
+create table if not exists outbox_inbox_failure (
+    consumer   varbinary(63) not null,
+    message_id binary(16)    not null,
+    event_type blob,
+    trace      blob,
+    error_hash int unsigned  not null,
+    failed_at  datetime(6)   not null,
+    primary key (consumer, message_id)
+) engine = InnoDB row_format = dynamic$$
+create procedure if not exists outbox_inbox_record_failure(
+    p_consumer longblob, p_message_id longblob, p_event_type longblob, p_trace longblob)
+begin
+    declare its_hash int unsigned;
+    call outbox_check_consumer(p_consumer);
+    call outbox_parse_id('message_id', p_message_id);
+    set p_event_type = nullif(left(p_event_type, 1024), ''), p_trace = nullif(left(p_trace, 8192), '');
+    select crc32(coalesce(
+               (select error from outbox_inbox_deferred
+                 where consumer = p_consumer and message_id = p_message_id),
+               (select error from outbox_inbox_dead force index (record)
+                 where consumer = p_consumer and message_id = p_message_id order by id desc limit 1)))
+      into its_hash;
+    if its_hash is not null then
+        begin
+            -- These may have rolled back the requeue too, so the caller must not acknowledge.
+            declare exit handler for 1020, 1205, 1206, 1213 resignal;
+            declare exit handler for sqlexception begin end;
+            insert into outbox_inbox_failure
+            values (p_consumer, p_message_id, p_event_type, p_trace, its_hash, utc_timestamp(6))
+                on duplicate key update event_type = p_event_type, trace = p_trace,
+                    error_hash = its_hash, failed_at = utc_timestamp(6);
+        end;
+    end if;
+end$$
+create procedure if not exists outbox_inbox_sweep_traces(
+    p_consumer varbinary(63), inout place varbinary(16))
+begin
+    declare its_id binary(16);
+    declare its_time datetime(6);
+    declare lowest varbinary(16) default coalesce(place, '');
+    declare orphans cursor for
+        select f.message_id, f.failed_at from outbox_inbox_failure f
+         where f.consumer = p_consumer
+           and f.message_id between lowest and coalesce(place, repeat(x'ff', 16))
+           and (select count(*) from outbox_inbox_deferred d force index (message)
+                 where d.consumer = p_consumer and d.message_id = f.message_id) = 0
+           and (select count(*) from outbox_inbox_dead x
+                 where x.consumer = p_consumer and x.message_id = f.message_id) = 0;
+    declare exit handler for not found begin end;
+    select (select message_id from outbox_inbox_failure
+             where consumer = p_consumer and message_id >= lowest order by message_id limit 1000, 1)
+      into place;
+    open orphans;
+    loop
+        fetch orphans into its_id, its_time;
+        delete from outbox_inbox_failure
+         where consumer = p_consumer and message_id = its_id and failed_at = its_time;
+    end loop;
+end$$
+create procedure if not exists outbox_inbox_erase_traces()
+begin
+    declare name varbinary(63);
+    declare place varbinary(16);
+    declare consumers cursor for select distinct consumer from outbox_inbox_failure;
+    declare exit handler for not found begin end;
+    open consumers;
+    loop
+        fetch consumers into name;
+        repeat
+            call outbox_inbox_sweep_traces(name, place);
+        until place is null end repeat;
+    end loop;
+end$$
 create table if not exists outbox_inbox_run (
     consumer   varbinary(63) not null,
     -- 16 bytes, in the type of outbox_inbox_started.run.
@@ -4591,6 +4664,16 @@ create table if not exists outbox_inbox_run (
     stopped    bool          not null,
     -- Since when it is presumed crashed. Its next heartbeat clears this.
     crashed_at datetime(6),
+    -- The rest is written by outbox_inbox_run_report.
+    report     blob,
+    source     varbinary(16),
+    warnings   blob,
+    reports    bigint        not null default 0,
+    sequence   bigint,
+    rewound_at datetime(6),
+    applied    double,
+    applied_per_second double,
+    swept_to   varbinary(16),
     primary key (consumer, run)
 ) engine = InnoDB row_format = dynamic$$
 create procedure if not exists outbox_inbox_run_heartbeat(
@@ -4701,8 +4784,8 @@ begin
         select presumed > 0 or running into added_restarts from outbox_inbox_process
          where consumer = p_consumer and instance = p_instance;
     end if;
-    insert into outbox_inbox_run
-    values (p_consumer, p_run, p_instance, moment, moment, deadline, stops, null)
+    insert into outbox_inbox_run (consumer, run, instance, started_at, seen_at, silent_at, stopped)
+    values (p_consumer, p_run, p_instance, moment, moment, deadline, stops)
         on duplicate key update
         seen_at = moment, silent_at = deadline, stopped = stopped or stops, crashed_at = null;
 end$$
@@ -4790,6 +4873,159 @@ begin
         when (timestampdiff(minute, third_latest, second_latest) < in_a_row_minutes) is not true
             then 30
         else 180 end) is true;
+end$$
+create procedure if not exists outbox_inbox_messages(
+    p_consumer longblob, p_kind longblob, p_ids longblob, p_after bigint, p_limit bigint)
+begin
+    declare name varbinary(64) default left(p_consumer, 64);
+    declare after_id varbinary(16) default unhex(left(p_ids, 32));
+    declare places longtext character set ascii default if(p_kind = 'ids' and length(p_ids) >= 32,
+        concat('[0', repeat(',0', length(p_ids) div 32 - 1), ']'), '[]');
+    select nullif(m.id, '') as message_id, m.state, m.letter, m.topic,
+           cast(coalesce(f.event_type, nullif(m.own_type, ''), m.topic) as binary) as event_type,
+           m.store, m.record_key as `key`, m.attempts, m.error,
+           if(p_kind = 'ids', f.trace, null) as trace, m.created_at as enqueued_at,
+           coalesce(m.dead_at, f.failed_at) as failed_at,
+           if(m.state in ('retrying', 'postponed'), m.due_at, null) as next_attempt_at,
+           if(m.state = 'done', m.accepted_at, null) as applied_at,
+           case when m.state not in ('retrying', 'postponed', 'dead')
+                     or (m.tail > m.position) is not true then 0
+                when m.tail - m.head > 100 then m.tail - m.position
+                else (select count(*) from outbox_inbox_deferred t force index (primary)
+                       where t.consumer = name and t.lane = m.lane and t.position > m.position)
+           end as behind,
+           if(m.state = 'blocked', m.first_id, null) as blocked_by, m.holds_key
+      from (select c.id, c.letter, x.dead_at, d.lane, d.position, d.created_at, d.due_at, i.accepted_at,
+                   h.position as head, h.message_id as first_id,
+                   coalesce(x.record_key, d.record_key) as record_key,
+                   coalesce(x.attempts, d.attempts + d.crashes, 0) as attempts,
+                   coalesce(x.error, d.error) as error,
+                   (d.blocked or d.record_key is not null) is true as holds_key,
+                   coalesce(x.topic, cast(e.topic as binary)) as topic,
+                   cast(e.own_type as binary) as own_type, e.store,
+                   (select t.position from outbox_inbox_deferred t force index (primary)
+                     where t.consumer = name and t.lane = d.lane
+                     order by t.consumer desc, t.lane desc, t.position desc limit 1) as tail,
+                   case when c.letter is not null then 'dead'
+                        when d.lane is null and (i.accepted_at is not null
+                             or (select count(*) from outbox_inbox_final n
+                                  where n.consumer = name and n.message_id = c.id) > 0) then 'done'
+                        when h.position < d.position and (h.blocked or h.due_at is not null)
+                            then 'blocked'
+                        when d.due_at is not null then if(d.trouble > 1, 'postponed', 'retrying')
+                        -- The only ids in a report are those of running messages.
+                        when p_kind = 'ids' and (
+                            select count(*) from outbox_inbox_run r
+                             where r.consumer = name and not r.stopped and r.crashed_at is null
+                               and r.silent_at > utc_timestamp(6)
+                               and locate(lower(hex(c.id)), replace(r.report, '-', ''))) > 0
+                            then 'running'
+                        when d.lane is not null then 'waiting' end as state
+              from ((select message_id as id, cast(null as signed) as letter
+                       from outbox_inbox_deferred force index (due)
+                      where p_kind = 'failing' and consumer = name and due_at is not null
+                      order by due_at limit p_limit)
+                    union all
+                    (select n.message_id, n.id from outbox_inbox_dead n force index (record)
+                      where p_kind = 'failing' and n.consumer = name
+                        and (select count(*) from outbox_inbox a
+                              where a.consumer = name and a.message_id = n.message_id) = 0
+                      order by n.consumer desc, n.message_id desc limit p_limit)
+                    union all
+                    (select message_id, null from outbox_inbox_deferred force index (message)
+                      where p_kind = 'queued' and consumer = name and message_id > after_id
+                        and not blocked
+                      order by message_id limit p_limit)
+                    union all
+                    (select n.message_id, n.id from outbox_inbox_dead n force index (primary)
+                      where p_kind = 'dead' and n.consumer = name and n.id > p_after
+                        and (select count(*) from outbox_inbox a
+                              where a.consumer = name and a.message_id = n.message_id) = 0
+                      order by n.id limit p_limit)
+                    union all
+                    (select g.id, if(a.message_id is null and q.blocked is not false,
+                                     (select max(n.id) from outbox_inbox_dead n force index (record)
+                                       where n.consumer = name and n.message_id = g.id), null)
+                       from (select distinct
+                                    cast(unhex(substring(p_ids, j.n * 32 - 31, 32)) as binary(16)) as id
+                               from json_table(places, '$[*]' columns (n for ordinality)) j) g
+                            left join outbox_inbox a force index (primary)
+                         on a.consumer = name and a.message_id = g.id
+                            left join outbox_inbox_deferred q force index (message)
+                         on q.consumer = name and q.message_id = g.id)) c
+                   left join outbox_inbox_dead x force index (primary) on x.id = c.letter
+                   left join outbox_inbox i force index (primary)
+                on i.consumer = name and i.message_id = c.id
+                   left join outbox_inbox_deferred d force index (message)
+                on d.consumer = name and d.message_id = c.id and d.blocked = (c.letter is not null)
+                   left join outbox_inbox_deferred h force index (primary)
+                on h.consumer = name and h.lane = d.lane
+                   and h.position = (select t.position from outbox_inbox_deferred t force index (primary)
+                                      where t.consumer = name and t.lane = d.lane
+                                      order by t.consumer, t.lane, t.position limit 1)
+                   left join json_table(
+                       case when json_valid(convert(x.headers using utf8mb4))
+                                then convert(concat('{"headers": ', x.headers, '}') using utf8mb4)
+                            when json_valid(convert(d.envelope using utf8mb4))
+                                then convert(d.envelope using utf8mb4)
+                            else convert('{}' using utf8mb4) end,
+                       '$' columns (
+                           topic varchar(2048) character set utf8mb4 path '$.topic',
+                           own_type varchar(1024) character set utf8mb4 path '$.headers.ce_type',
+                           store varchar(255) character set utf8mb4 path '$.headers."outbox-store"')) e
+                on true
+             limit 9223372036854775807) m
+           left join outbox_inbox_failure f force index (primary)
+        on f.consumer = name and f.message_id = m.id and f.error_hash = crc32(m.error)
+     where m.state is not null and (p_kind <> 'failing' or m.state <> 'blocked')
+     order by m.letter, m.id;
+end$$
+create procedure if not exists outbox_inbox_consumers()
+consumers: begin
+    declare name, previous varbinary(63) default '';
+    loop
+        select min(c.consumer) into name
+          from ((select consumer from outbox_inbox_dead where consumer > previous order by consumer limit 1)
+                union all
+                select min(consumer) from outbox_inbox_process where consumer > previous
+                union all
+                select min(consumer) from outbox_inbox_pause where consumer > previous) c;
+        if name is null then
+            leave consumers;
+        end if;
+        select name as consumer,
+               (select count(*) from (
+                    select 1 from outbox_inbox_dead x force index (record)
+                     where x.consumer = name
+                       and (select count(*) from outbox_inbox i
+                             where i.consumer = name and i.message_id = x.message_id) = 0
+                     limit 10000) counted) as dead,
+               (select p.paused_at from outbox_inbox_pause p where p.consumer = name) as paused_at,
+               -- The longest backoffs belong to the oldest failures.
+               (select min(if(d.trouble > 1, null, d.troubled_at)) from (
+                    select trouble, troubled_at from outbox_inbox_deferred force index (due)
+                     where consumer = name and due_at is not null order by due_at desc limit 10000) d)
+                   as failing_since;
+        set previous = name;
+    end loop;
+end$$
+create procedure if not exists outbox_inbox_landmark(
+    p_consumer varbinary(255), p_known binary(16), p_known_at datetime(6))
+begin
+    select p_known is not null and p_known_at is not null
+           and not exists (select 1 from outbox_inbox_pruned
+                            where consumer = p_consumer and up_to >= p_known_at)
+           and not exists (select 1 from outbox_inbox where consumer = p_consumer and message_id = p_known)
+           and not exists (select 1 from outbox_inbox_deferred
+                            where consumer = p_consumer and message_id = p_known)
+           and not exists (select 1 from outbox_inbox_dead
+                            where consumer = p_consumer and message_id = p_known)
+           and not exists (select 1 from outbox_inbox_final
+                            where consumer = p_consumer and message_id = p_known) as is_lost,
+           i.message_id, i.accepted_at
+      from (select 1) one
+           left join (select message_id, accepted_at from outbox_inbox where consumer = p_consumer
+                       order by consumer desc, accepted_at desc limit 1) i on true;
 end$$
 create procedure if not exists outbox_inbox_peek(
     p_consumer longblob, p_references longblob, p_attempts int, p_recorded bool)
@@ -5058,6 +5294,359 @@ begin
          where consumer = p_consumer and lane > next_lane;
     end while;
 end$$
+create table if not exists outbox_inbox_pause (
+    consumer  varbinary(63) not null primary key,
+    paused_at datetime(6)   not null
+) engine = InnoDB row_format = dynamic$$
+create procedure if not exists outbox_inbox_set_paused(p_consumer longblob, p_paused bool)
+begin
+    call outbox_check_consumer(p_consumer);
+    if p_paused is null then
+        call outbox_reject('paused is null. Hint: pass true or false');
+    elseif p_paused then
+        insert ignore into outbox_inbox_pause values (p_consumer, utc_timestamp(6));
+    else
+        delete from outbox_inbox_pause where consumer = p_consumer;
+    end if;
+    select row_count() > 0 as changed;
+end$$
+create procedure if not exists outbox_inbox_retry_now(p_consumer longblob, p_ids longblob)
+begin
+    declare list longtext character set ascii;
+    declare saved varbinary(64);
+    declare exit handler for sqlexception begin call outbox_inbox_abort(saved); resignal; end;
+    call outbox_check_consumer(p_consumer);
+    call outbox_inbox_enter(10, saved);
+    call outbox_inbox_lock_queued(p_consumer, p_ids, true, list);
+    update json_table(list, '$[*]' columns (lane char(32) character set ascii path '$[0]',
+               position bigint path '$[1]')) j
+           straight_join outbox_inbox_deferred d force index (primary)
+        on d.consumer = p_consumer and d.lane = unhex(j.lane) and d.position = j.position
+       set d.due_at = least(d.due_at, utc_timestamp(6)), d.changed_at = utc_timestamp()
+     where not d.alone;
+    call outbox_inbox_end_repair(saved, list);
+end$$
+create procedure if not exists outbox_inbox_discard(p_consumer longblob, p_ids longblob)
+begin
+    declare list longtext character set ascii;
+    declare has_lanes bool;
+    declare saved varbinary(64);
+    declare exit handler for sqlexception begin call outbox_inbox_abort(saved); resignal; end;
+    call outbox_check_consumer(p_consumer);
+    call outbox_inbox_enter(10, saved);
+    select count(*) into has_lanes from outbox_inbox_queue where consumer = p_consumer for update;
+    call outbox_inbox_lock_queued(p_consumer, p_ids, false, list);
+    insert ignore into outbox_inbox_final
+    select p_consumer, unhex(j.id), unhex(j.copy)
+      from json_table(list, '$[*]' columns (id char(32) character set ascii path '$[2]',
+               copy char(32) character set ascii path '$[3]')) j;
+    delete d
+      from json_table(list, '$[*]' columns (lane char(32) character set ascii path '$[0]',
+               position bigint path '$[1]')) j
+           straight_join outbox_inbox_deferred d force index (primary)
+        on d.consumer = p_consumer and d.lane = unhex(j.lane) and d.position = j.position;
+    if has_lanes then
+        call outbox_inbox_examine(p_consumer, nullif(list, '[]'), false);
+    end if;
+    call outbox_inbox_end_repair(saved, list);
+end$$
+create procedure if not exists outbox_inbox_lock_queued(
+    p_consumer varbinary(63), p_ids longblob, only_failing bool, out list longtext character set ascii)
+begin
+    declare ids, places longtext character set ascii;
+    call outbox_inbox_split('ids', p_ids, ids);
+    select json_arrayagg(json_array(hex(d.lane), d.position, m.id)) into places
+      from (select distinct j.id from json_table(coalesce(ids, '[]'), '$[*]'
+                columns (id char(32) character set ascii path '$[0]')) j) m
+           straight_join outbox_inbox_deferred d force index (message)
+        on d.consumer = p_consumer and d.message_id = unhex(m.id);
+    select json_arrayagg(json_array(j.lane, j.position, j.id, hex(d.copy))) into list
+      from json_table(coalesce(places, '[]'), '$[*]' columns (
+               lane char(32) character set ascii path '$[0]', position bigint path '$[1]',
+               id char(32) character set ascii path '$[2]')) j
+           straight_join outbox_inbox_deferred d force index (primary)
+        on d.consumer = p_consumer and d.lane = unhex(j.lane) and d.position = j.position
+     where d.message_id = unhex(j.id) and not d.blocked and (d.due_at is not null or not only_failing)
+      /*!80000 for update of d skip locked */ /*M! for update skip locked */;
+    set list = coalesce(list, '[]');
+end$$
+create procedure if not exists outbox_inbox_end_repair(
+    saved varbinary(64), list longtext character set ascii)
+begin
+    commit and no chain no release;
+    call outbox_inbox_leave(saved);
+    select unhex(j.id) as message_id
+      from json_table(list, '$[*]' columns (id char(32) character set ascii path '$[2]')) j;
+end$$
+create procedure if not exists outbox_inbox_rerun(
+    p_consumer longblob, p_messages longblob, p_data longblob)
+begin
+    declare millis bigint default timestampdiff(microsecond, '1970-01-01', utc_timestamp(6)) div 1000;
+    declare messages, list, verdicts longtext character set ascii;
+    declare has_reader bool;
+    declare saved varbinary(64);
+    declare exit handler for 1062 begin
+        call outbox_inbox_abort(saved);
+        signal sqlstate '40001' set mysql_errno = 1213,
+            message_text = 'a consumer changed its queue at the same time. Hint: call again';
+    end;
+    declare exit handler for sqlexception begin call outbox_inbox_abort(saved); resignal; end;
+    call outbox_check_consumer(p_consumer);
+    call outbox_inbox_enter(10, saved);
+    -- This lock also makes reruns take turns.
+    select count(*) into has_reader from outbox_inbox_queue where consumer = p_consumer for update;
+    if not has_reader then
+        call outbox_reject(
+            'this consumer reads no queue. Hint: run it with a client package''s consumer first');
+    end if;
+    select concat('[', group_concat(json_set(j.item, '$[2]', millis + 0, '$[3]', null) order by j.n), ']'),
+           json_arrayagg(json_array(null, null, left(j.reference, 32), substring(j.reference, 33, 32)))
+      into messages, list
+      from json_table(convert(p_messages using ascii), '$[*]' columns (n for ordinality,
+               item json path '$', reference char(96) character set ascii path '$[0]')) j
+           straight_join outbox_inbox i force index (primary)
+        on i.consumer = p_consumer and i.message_id = unhex(left(j.reference, 32));
+    if messages is not null then
+        -- This copy may have been dead-lettered before another one was applied. Such a letter would
+        -- count as dead again without the id.
+        delete i, f, x
+          from json_table(list, '$[*]' columns (id char(32) character set ascii path '$[2]',
+                   copy char(32) character set ascii path '$[3]')) j
+               straight_join outbox_inbox i force index (primary)
+            on i.consumer = p_consumer and i.message_id = unhex(j.id)
+               left join outbox_inbox_final f force index (primary)
+            on f.consumer = p_consumer and f.message_id = i.message_id and f.copy = unhex(j.copy)
+               left join outbox_inbox_dead x force index (record)
+            on x.consumer = p_consumer and x.message_id = i.message_id;
+        call outbox_inbox_open_lanes(p_consumer, messages, p_data);
+        call outbox_inbox_insert(p_consumer, messages, p_data, verdicts);
+    end if;
+    call outbox_inbox_end_repair(saved, coalesce(list, '[]'));
+end$$
+create table if not exists outbox_inbox_topic (
+    consumer varbinary(63)  not null,
+    topic    varbinary(249) not null,
+    seen_at  datetime(6)    not null,
+    primary key (consumer, topic)
+) engine = InnoDB row_format = dynamic$$
+create procedure if not exists outbox_inbox_run_report(
+    p_consumer longblob, p_run longblob, p_report longblob)
+begin
+    declare moment datetime(6) default utc_timestamp(6);
+    declare millis bigint default timestampdiff(microsecond, '1970-01-01', moment) div 1000;
+    declare doc, topics, problems longtext character set utf8mb4;
+    declare its_source, place varbinary(16);
+    declare given_sequence, last_sequence, earlier_reports bigint;
+    declare total double;
+    declare started, rewound datetime(6);
+    declare is_unfed, is_paused bool;
+    declare saved varbinary(64);
+    declare exit handler for sqlexception begin call outbox_inbox_abort(saved); resignal; end;
+    call outbox_check_consumer(p_consumer);
+    call outbox_parse_id('run', p_run);
+    call outbox_inbox_run_report_parse(p_report, doc, its_source, given_sequence, total);
+    call outbox_inbox_enter(10, saved);
+    select max(started_at), max(reports), max(sequence), max(rewound_at), max(swept_to)
+      into started, earlier_reports, last_sequence, rewound, place
+      from outbox_inbox_run where consumer = p_consumer and run = p_run;
+    if started is null then
+        call outbox_reject('unknown run. Hint: call outbox_inbox_run_heartbeat first');
+    -- The row of a run that was silent for a day may just have been pruned.
+    elseif given_sequence > coalesce(last_sequence, millis - 86400000) then
+        set rewound = moment;
+    end if;
+    if its_source = 'inbox' then
+        call outbox_inbox_run_report_is_unfed(p_consumer, earlier_reports, started, is_unfed);
+    end if;
+    call outbox_inbox_sweep_traces(p_consumer, place);
+    call outbox_inbox_run_report_topics(p_consumer, its_source, doc, topics);
+    call outbox_inbox_run_report_warnings(p_consumer, its_source, is_unfed, topics,
+                                          rewound > moment - interval 1 hour, problems);
+    set millis = greatest(millis, coalesce(last_sequence, 0) + 1);
+    -- Assignments see the ones before them.
+    update outbox_inbox_run
+       set applied_per_second = (total - applied) * 1000 / (millis - last_sequence), applied = total,
+           report = p_report, source = its_source, warnings = problems, reports = reports + 1,
+           sequence = millis, rewound_at = rewound, swept_to = place
+     where consumer = p_consumer and run = p_run;
+    select count(*) into is_paused from outbox_inbox_pause where consumer = p_consumer;
+    commit and no chain no release;
+    call outbox_inbox_leave(saved);
+    select concat('{"paused": ', if(is_paused, 'true', 'false'), ', "sequence": ', millis,
+                  ', "warnings": ', coalesce(json_extract(problems, '$.*'), '[]'), '}') as response;
+end$$
+create procedure if not exists outbox_inbox_run_report_parse(
+    inout p_report longblob, out doc longtext character set utf8mb4, out its_source varbinary(16),
+    out given_sequence bigint, out total double)
+begin
+    declare bytes_max int default 32768;
+    declare exit handler for sqlexception set p_report = null, doc = '{}', its_source = null;
+    set doc = convert(coalesce(p_report, '') using utf8mb4);
+    select j.source, j.sequence into its_source, given_sequence
+      from json_table(doc, '$' columns (source varchar(16) path '$.source',
+                                        sequence bigint path '$.sequence')) j;
+    select coalesce(sum(j.applied), 0) into total
+      from json_table(doc, '$.types[*]' columns (applied bigint path '$.applied')) j;
+    if length(p_report) > bytes_max then
+        set p_report = json_remove(doc, '$.types');
+        set p_report = if(length(p_report) > bytes_max, null, p_report);
+    end if;
+end$$
+create procedure if not exists outbox_inbox_run_report_is_unfed(
+    p_consumer varbinary(63), earlier_reports bigint, started datetime(6), out is_unfed bool)
+begin
+    declare is_declared bool;
+    declare own_history varbinary(36);
+    begin
+        -- An inbox alone lacks these tables.
+        declare exit handler for 1146, 1054 begin end;
+        select max(cast(substring_index(json_unquote(json_extract(convert(config using utf8mb4),
+                        '$.broker')), '?', 1) as binary) = concat('inbox:', p_consumer))
+          into is_declared from outbox_destination;
+        select max(history) into own_history from outbox_store;
+    end;
+    select count(*) = 0 and is_declared is not true
+           and (started < utc_timestamp(6) - interval 1 minute
+                or is_declared is not null and earlier_reports >= 2)
+      into is_unfed
+      from outbox_inbox_fence where consumer = p_consumer and not (incarnation <=> own_history);
+end$$
+create procedure if not exists outbox_inbox_run_report_topics(
+    p_consumer varbinary(63), its_source varbinary(16), doc longtext character set utf8mb4,
+    out topics longtext character set utf8mb4)
+begin
+    declare its_topic varbinary(249);
+    declare last_seen datetime(6);
+    -- Null if the source names no topic.
+    declare is_listed bool;
+    declare room int default 10;
+    declare handled cursor for
+        select cast(j.topic as binary) as name, t.seen_at
+          from json_table(doc, '$.types[*]' columns (n for ordinality,
+                   topic text character set utf8mb4 collate utf8mb4_bin path '$.topic')) j
+               left join outbox_inbox_topic t
+            on t.consumer = p_consumer and t.topic = cast(j.topic as binary)
+         where its_source = 'inbox' and j.n <= 100 and j.topic regexp '^[A-Za-z0-9._-]{1,249}\\z'
+        union
+        select topic, seen_at from outbox_inbox_topic
+         where its_source = 'kafka' and consumer = p_consumer
+         order by name;
+    declare exit handler for not found begin end;
+    open handled;
+    loop
+        fetch handled into its_topic, last_seen;
+        select max(ascii(j.pattern) = ascii('^') or its_topic
+                   like replace(replace(cast(j.pattern as binary), x'5f', x'5c5f'), '*', '%'))
+          into is_listed
+          from json_table(doc, '$.topics[*]' columns (pattern text character set utf8mb4 path '$')) j;
+        if its_source = 'kafka' and (is_listed or last_seen < utc_timestamp(6) - interval 7 day) then
+            delete from outbox_inbox_topic where consumer = p_consumer and topic = its_topic;
+        elseif not is_listed and room > 0 then
+            set topics = concat_ws(', ', topics, its_topic), room = room - 1;
+        end if;
+        if its_source = 'inbox' and (last_seen > utc_timestamp(6) - interval 1 hour) is not true then
+            insert into outbox_inbox_topic values (p_consumer, its_topic, utc_timestamp(6))
+                on duplicate key update seen_at = utc_timestamp(6);
+        end if;
+    end loop;
+end$$
+create procedure if not exists outbox_inbox_run_report_warnings(
+    p_consumer varbinary(63), its_source varbinary(16), is_unfed bool,
+    topics text character set ascii, is_rewound bool, out problems longtext character set utf8mb4)
+begin
+    declare shown text character set ascii default regexp_replace(
+        convert(p_consumer using latin1) collate latin1_bin, '[^A-Za-z0-9._-]', '?');
+    declare who text character set ascii default concat('consumer "', shown, '" ');
+    -- A merge leaves out the nulls.
+    set problems = json_merge_patch('{}', json_object(
+        'unfed', if(is_unfed, concat(who,
+            'gets no messages: it reads no broker, and no destination feeds it. Hint: run `outbox ',
+            'init --consumer ', if(locate('?', shown), 'NAME', shown), '`, and restart the relay'), null),
+        'unlisted_topic', if(its_source = 'inbox', concat(who,
+            'handles topics that its source lacks, and would not get them from Kafka: ', topics,
+            '. Hint: add them to its source, or remove them from its destination''s topics'), null),
+        'dropped_topic', if(its_source = 'kafka', concat(who,
+            'no longer gets topics that it handled before it moved to Kafka: ', topics,
+            '. Hint: add them to its source. If it does not need them, delete its rows in the table ',
+            'outbox_inbox_topic'), null),
+        'rewound', if(is_rewound, concat(who,
+            'went back in time: its database has lost commits, as after a restore or a failover. ',
+            'Hint: run `outbox reconcile --inbox URL --resend`'), null)));
+end$$
+create table if not exists outbox_landmark (
+    consumer varbinary(255) not null primary key,
+    state    blob           not null
+) engine = InnoDB row_format = dynamic$$
+drop procedure if exists outbox_erase_messages$$
+create procedure if not exists outbox_erase_messages(
+    messages longtext character set ascii, waiting longtext character set ascii)
+begin
+    declare markers longtext character set ascii;
+    declare v_destination, v_topic, v_key blob;
+    declare v_from, v_cursor, remaining bigint;
+    declare i bigint default 0;
+    select concat('[', coalesce(group_concat(distinct
+               json_array(hex(k.destination), hex(k.topic), hex(k.message_key))), ''), ']')
+      into markers
+      from json_table(messages, '$[*]' columns (n bigint path '$[0]')) j
+           straight_join outbox_message m force index (primary) on m.n = j.n
+           straight_join outbox_parked_key k on k.topic = m.topic and k.message_key = m.message_key
+      /*!80000 for share of k */ /*M! lock in share mode */;
+
+    -- A relay may hold the messages or their keys in memory. Without its lease, it can write none of
+    -- that back, and reads the store again.
+    update outbox_lease l
+       set l.owner = null, l.epoch = l.epoch + 1, l.changed_at = utc_timestamp(6)
+     where l.destination in (
+           select t.name from json_table(waiting, '$[*]' columns (id bigint path '$[0]')) j
+                  straight_join outbox_destination t on t.id = j.id
+           union
+           select unhex(j.name) from json_table(markers, '$[*]' columns (name varchar(126) path '$[0]')) j
+           union
+           select o.destination from json_table(messages, '$[*]' columns (seq bigint path '$[1]')) j
+                  straight_join outbox_request_message q force index (seq) on q.seq = j.seq
+                  straight_join outbox_request o on o.id = q.request);
+
+    update json_table(messages, '$[*]' columns (seq bigint path '$[1]')) j
+           straight_join outbox_delivery d force index (seq) on d.seq = j.seq
+       set d.state = 'discarded', d.message_key = null, d.next_attempt = null, d.last_error = 'erased',
+           d.blocks_key = false, d.updated_at = utc_timestamp(6);
+    insert ignore into outbox_delivery
+        (destination, seq, topic, state, attempts, last_error, redelivery, blocks_key, updated_at)
+    select t.name, j.seq, m.topic, 'discarded', 0, 'erased', 0, false, utc_timestamp(6)
+      from json_table(waiting, '$[*]' columns (id bigint path '$[0]', n bigint path '$[1]', seq bigint path '$[2]')) j
+           straight_join outbox_destination t on t.id = j.id
+           straight_join outbox_message m force index (primary) on m.n = j.n
+     where j.seq is not null;
+    delete e from json_table(messages, '$[*]' columns (seq bigint path '$[1]')) j
+           straight_join outbox_edited e force index (seq) on e.seq = j.seq;
+    update json_table(messages, '$[*]' columns (n bigint path '$[0]')) j
+           straight_join outbox_message m force index (primary) on m.n = j.n
+       set m.message_key = null, m.payload = '', m.headers = '{"outbox-erased": true}',
+           m.content_type = 'application/x-outbox-erased', m.deliver_after = null, m.expires_at = '1970-01-01';
+
+    -- A marker stays while it stands for a message that is not erased. Only rows up to the cursor
+    -- are locked, so no writer waits.
+    while i < json_length(markers) do
+        set v_destination = unhex(json_unquote(json_extract(markers, concat('$[', i, '][0]')))),
+            v_topic = unhex(json_unquote(json_extract(markers, concat('$[', i, '][1]')))),
+            v_key = unhex(json_unquote(json_extract(markers, concat('$[', i, '][2]')))),
+            i = i + 1;
+        select k.from_seq, p.cursor_seq into v_from, v_cursor
+          from outbox_parked_key k join outbox_progress p on p.destination = k.destination
+         where k.destination = v_destination and k.topic = v_topic and k.message_key = v_key for update;
+        select count(*) into remaining
+          from outbox_run r force index (primary)
+               straight_join outbox_message m force index (primary) on m.n between r.first_n and r.last_n
+         where r.seq_block between v_from div 64 and v_cursor div 64
+           and m.n - r.first_n + r.first_seq between v_from and v_cursor
+           and m.topic = v_topic and m.message_key = v_key
+          lock in share mode;
+        delete from outbox_parked_key
+         where destination = v_destination and topic = v_topic and message_key = v_key and remaining = 0;
+    end while;
+    call outbox_inbox_erase_traces();
+end$$
 call outbox_add('outbox_inbox_lane', 'turn', 'key turn (consumer, state, run, since, ready_at)')$$
 create procedure if not exists outbox_inbox_fetch_has_work(
     p_consumer varbinary(63), p_run binary(16), me varbinary(512), out has_work bool)
@@ -5252,6 +5841,7 @@ begin
     call outbox_inbox_login(me);
     call outbox_inbox_enter(10, saved);
     call outbox_inbox_split('held', p_held, held);
+    select if(count(*) > 0, 0, room) into room from outbox_inbox_pause where consumer = p_consumer;
     if room > 0 then
         call outbox_inbox_stale_lanes(p_consumer, 16, stale);
     end if;
@@ -5283,7 +5873,7 @@ begin
     call outbox_inbox_leave(saved);
 end$$
 insert ignore into outbox_migrations values (6, 'changes', true,
-    'd48e1d07734e8df5150d0610a15945b59b25893ca8b031fa8285e7ed4a3895bf848cbfcc790b9f4ba79878b431bbdf3e',
+    '9adb2edc5292ef956b7faf1869f5e83ee2e69cbb449cb028856506cac0ff6239c50e230855999745484f708460302094',
     utc_timestamp(6))$$
 commit$$
 set character_set_client = @outbox_client, character_set_results = @outbox_results,

@@ -1,5 +1,5 @@
 
--- Appends to a consumer's queue. All of migration 6 can be installed with the inbox alone.
+-- Appends to a consumer's queue. All of migration 6 but 0006_store.sql also serves an inbox alone.
 
 delimiter $$
 

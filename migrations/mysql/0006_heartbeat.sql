@@ -18,6 +18,16 @@ create table if not exists outbox_inbox_run (
     stopped    bool          not null,
     -- Since when it is presumed crashed. Its next heartbeat clears this.
     crashed_at datetime(6),
+    -- The rest is written by outbox_inbox_run_report.
+    report     blob,
+    source     varbinary(16),
+    warnings   blob,
+    reports    bigint        not null default 0,
+    sequence   bigint,
+    rewound_at datetime(6),
+    applied    double,
+    applied_per_second double,
+    swept_to   varbinary(16),
     primary key (consumer, run)
 ) engine = InnoDB row_format = dynamic;
 
@@ -141,8 +151,8 @@ begin
         select presumed > 0 or running into added_restarts from outbox_inbox_process
          where consumer = p_consumer and instance = p_instance;
     end if;
-    insert into outbox_inbox_run
-    values (p_consumer, p_run, p_instance, moment, moment, deadline, stops, null)
+    insert into outbox_inbox_run (consumer, run, instance, started_at, seen_at, silent_at, stopped)
+    values (p_consumer, p_run, p_instance, moment, moment, deadline, stops)
         on duplicate key update
         seen_at = moment, silent_at = deadline, stopped = stopped or stops, crashed_at = null;
 end$$

@@ -217,6 +217,7 @@ begin
     call outbox_inbox_login(me);
     call outbox_inbox_enter(10, saved);
     call outbox_inbox_split('held', p_held, held);
+    select if(count(*) > 0, 0, room) into room from outbox_inbox_pause where consumer = p_consumer;
     if room > 0 then
         call outbox_inbox_stale_lanes(p_consumer, 16, stale);
     end if;

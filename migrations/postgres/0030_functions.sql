@@ -187,6 +187,21 @@ as $$
      order by u.lo
 $$;
 
+create or replace function {schema}.audit_letters(action text, consumer text, letters bigint) returns void
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    if (action ~ '^(redrive|edit_letters|forget|(retry|discard|pause|resume|rerun)(_consumer)?)$'
+        and letters >= 0) is not true
+    then
+        perform {schema}.refuse('action must be redrive, edit_letters or forget, or another repair at a consumer, '
+                                'and letters must not be negative');
+    end if;
+    perform {schema}.note_decision(action, left(consumer, 256), letters);
+end
+$$;
+
 create or replace function {schema}.captures()
 returns table (table_schema text, table_name text, function_name text, table_oid oid,
                function_oid oid, moved_to text, leftovers oid[], is_recorded boolean)
@@ -631,6 +646,94 @@ as $$
 $$;
 revoke all on function {schema}.inbox_held_lane(p_lanes bytea, p_n integer) from public;
 
+create or replace function {schema}.inbox_record_failure(
+    p_consumer text, p_message_id uuid, p_event_type text, p_trace text
+) returns void
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+set lock_timeout = '1s'
+as $$
+declare
+    trace_bytes_max constant integer := 8192;
+begin
+    perform {schema}.inbox_authorize(p_consumer);
+    p_trace := left(p_trace, trace_bytes_max);
+    while octet_length(p_trace) > trace_bytes_max loop
+        p_trace := left(p_trace, (trace_bytes_max - octet_length(p_trace) - 3) / 4);
+    end loop;
+    begin
+        insert into {schema}.inbox_failure
+        select p_consumer, p_message_id, nullif(left(p_event_type, 1024), ''), nullif(p_trace, ''),
+               hashtext(e.error), clock_timestamp()
+          from coalesce(
+               (select d.error from {schema}.inbox_deferred d
+                 where d.consumer = p_consumer and d.message_id between p_message_id and p_message_id
+                 order by d.message_id limit 1),
+               (select x.error from {schema}.inbox_dead x
+                 where x.id = (select n.id from {schema}.inbox_last_letter(p_consumer, p_message_id) n))) e (error)
+         where e.error is not null
+            on conflict on constraint inbox_failure_pkey do update
+           set event_type = excluded.event_type, trace = excluded.trace,
+               error_hash = excluded.error_hash, failed_at = excluded.failed_at;
+    exception when others then
+        raise warning 'the stack trace of message % was not stored: %', p_message_id, sqlerrm;
+    end;
+end
+$$;
+revoke all on function {schema}.inbox_record_failure(p_consumer text, p_message_id uuid, p_event_type text, p_trace text) from public;
+
+create or replace function {schema}.inbox_last_letter(p_consumer text, p_id uuid) returns table (id bigint)
+language sql stable
+as $$
+    select max(n.id) from (select x.id from {schema}.inbox_dead x
+                            where x.consumer = p_consumer and x.message_id between p_id and p_id
+                            order by x.message_id offset 0) n
+$$;
+revoke all on function {schema}.inbox_last_letter(p_consumer text, p_id uuid) from public;
+
+create or replace function {schema}.inbox_sweep_traces(p_consumer text, p_from uuid) returns uuid
+language plpgsql volatile
+as $$
+declare
+    rows_max constant integer := 1000;
+    ids constant uuid[] := array(
+        select f.message_id from {schema}.inbox_failure f
+         where f.consumer = p_consumer
+           and f.message_id >= coalesce(p_from, '00000000-0000-0000-0000-000000000000')
+         order by f.message_id limit rows_max);
+begin
+    delete from {schema}.inbox_failure where ctid = any (array(
+        select (select f.ctid from {schema}.inbox_failure f
+                 where f.consumer = p_consumer and f.message_id = m.id for update skip locked)
+          from unnest(ids) m (id)
+         where (select q.lane from {schema}.inbox_queued(p_consumer, m.id) q) is null
+           and (select b.id from {schema}.inbox_blocker(p_consumer, m.id) b) is null));
+    return ids[rows_max];
+end
+$$;
+revoke all on function {schema}.inbox_sweep_traces(p_consumer text, p_from uuid) from public;
+
+create or replace function {schema}.inbox_erase_traces() returns void
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_nestloop = off
+set jit = off
+as $$
+begin
+    delete from {schema}.inbox_failure f
+     where not exists (select from {schema}.inbox_deferred d
+                        where (d.consumer, d.message_id) = (f.consumer, f.message_id))
+       and not exists (select from {schema}.inbox_dead x
+                        where (x.consumer, x.message_id) = (f.consumer, f.message_id));
+end
+$$;
+revoke all on function {schema}.inbox_erase_traces() from public;
+
 create or replace function {schema}.inbox_run_heartbeat(
     p_consumer text, p_instance text, p_run uuid, p_event text, p_lost bigint, p_interval_ms bigint
 ) returns boolean
@@ -1010,6 +1113,184 @@ begin
     end if;
 end
 $$;
+
+create or replace function {schema}.inbox_messages(
+    p_consumer text, p_kind text, p_ids uuid[], p_after bigint, p_limit bigint
+) returns table (message_id uuid, state text, letter bigint, topic text, event_type text, store text,
+                 key bytea, attempts bigint, error text, trace text, enqueued_at timestamptz,
+                 failed_at timestamptz, next_attempt_at timestamptz, applied_at timestamptz, behind bigint,
+                 blocked_by uuid, holds_key boolean)
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+as $$
+declare
+    -- The only ids in a report are those of running messages.
+    reports constant text := (
+        select string_agg(replace(r.report, '-', ''), '') from {schema}.inbox_run r
+         where p_kind = 'ids' and r.consumer = p_consumer and not r.stopped and r.crashed_at is null
+           and r.silent_at > clock_timestamp());
+begin
+    return query
+    select c.id, s.state, x.id, e.topic,
+           case when s.state <> 'done' then coalesce(f.event_type, nullif(e.headers ->> 'ce_type', ''), e.topic) end,
+           e.headers ->> 'outbox-store', coalesce(x.key, d.key),
+           coalesce(x.attempts, d.attempts + d.crashes, 0)::bigint, coalesce(x.error, d.error),
+           case when p_kind = 'ids' then f.trace end, d.created_at, coalesce(x.dead_at, f.failed_at),
+           case when s.state in ('retrying', 'postponed') then d.due_at end,
+           case when s.state = 'done' then (select i.accepted_at from {schema}.inbox_applied(p_consumer, c.id) i) end,
+           case when s.state not in ('retrying', 'postponed', 'dead') or (l.tail > d.position) is not true then 0
+                when l.tail - d.position > 100 then l.tail - d.position
+                else (select count(*) from {schema}.inbox_rows(p_consumer, d.lane, d.position + 1, 100)) end,
+           case when s.state = 'blocked' then h.message_id end, (d.blocked or d.key is not null) is true
+      from {schema}.inbox_messages_choose(p_consumer, p_kind, p_ids, p_after, p_limit) c
+      left join lateral (select n.* from {schema}.inbox_dead n where n.id = c.letter limit 1) x on true
+      left join lateral (select q.* from {schema}.inbox_deferred q
+                          where q.consumer = p_consumer and q.message_id between c.id and c.id
+                            and q.blocked = (c.letter is not null)
+                          order by q.message_id limit 1) d on true
+      left join lateral (select n.* from {schema}.inbox_lane n
+                          where n.consumer = p_consumer and n.lane = d.lane limit 1) l on true
+      left join lateral {schema}.inbox_rows(p_consumer, d.lane, l.head, 1) h on true
+      left join lateral (select n.* from {schema}.inbox_failure n
+                          where n.consumer = p_consumer and n.message_id = c.id
+                            and n.error_hash = hashtext(coalesce(x.error, d.error)) limit 1) f on true,
+           lateral (select coalesce(x.topic, j.doc ->> 'topic'), coalesce(x.headers, j.doc -> 'headers')
+                      from (select {schema}.inbox_messages_envelope(nullif(d.envelope, '')) offset 0) j (doc)
+                   ) e (topic, headers),
+           lateral (select case
+               when c.letter is not null then 'dead'
+               when d.lane is null and (p_kind <> 'ids'
+                    or exists (select from {schema}.inbox_applied(p_consumer, c.id))
+                    or (select true from {schema}.inbox_final n where n.consumer = p_consumer and n.message_id = c.id limit 1))
+               then 'done'
+               when h.position < d.position and (h.blocked or h.due_at is not null) then 'blocked'
+               when d.due_at is not null
+               then case when l.trouble in ('postponed', 'unavailable') then 'postponed' else 'retrying' end
+               when strpos(reports, replace(c.id::text, '-', '')) > 0 then 'running'
+               when d.lane is not null then 'waiting' end offset 0) s (state)
+     where s.state is not null and (p_kind <> 'failing' or s.state in ('retrying', 'postponed', 'dead'));
+end
+$$;
+revoke all on function {schema}.inbox_messages(p_consumer text, p_kind text, p_ids uuid[], p_after bigint, p_limit bigint) from public;
+
+create or replace function {schema}.inbox_messages_choose(
+    p_consumer text, p_kind text, p_ids uuid[], p_after bigint, p_limit bigint
+) returns table (id uuid, letter bigint)
+language sql stable
+as $$
+    select h.message_id, null::bigint
+      from (values ('{exhausting,retrying}'::text[]), ('{unavailable,postponed}')) s (troubles), lateral (
+           select l.* from unnest(s.troubles) t, lateral (
+                  select l.lane, l.head from {schema}.inbox_lane l
+                   where l.consumer = p_consumer and l.trouble = t order by l.trouble_since offset 0) l
+            limit p_limit) l,
+           lateral {schema}.inbox_rows(p_consumer, l.lane, l.head, 1) h
+     where p_kind = 'failing'
+    union all
+    (select x.message_id, x.id from {schema}.inbox_dead x
+      where p_kind = 'failing' and x.consumer = p_consumer
+        and (select i.accepted_at from {schema}.inbox_applied(p_consumer, x.message_id) i) is null
+      order by x.message_id desc limit p_limit)
+    union all
+    (select d.message_id, null from {schema}.inbox_deferred d
+      where p_kind = 'queued' and d.consumer = p_consumer and d.message_id > p_ids[1] and not d.blocked
+      order by d.message_id limit p_limit)
+    union all
+    (select x.message_id, x.id from {schema}.inbox_dead x
+      where p_kind = 'dead' and x.consumer = p_consumer and x.id > p_after
+        and (select i.accepted_at from {schema}.inbox_applied(p_consumer, x.message_id) i) is null
+      order by x.id limit p_limit)
+    union all
+    select m.id, (select n.id from {schema}.inbox_last_letter(p_consumer, m.id) n
+                   where not exists (select from {schema}.inbox_applied(p_consumer, m.id))
+                     and not exists (select from {schema}.inbox_queued(p_consumer, m.id) q where not q.blocked))
+      from (select distinct unnest(p_ids)) m (id) where p_kind = 'ids'
+$$;
+revoke all on function {schema}.inbox_messages_choose(p_consumer text, p_kind text, p_ids uuid[], p_after bigint, p_limit bigint) from public;
+
+create or replace function {schema}.inbox_messages_envelope(p_envelope bytea) returns jsonb
+language plpgsql stable strict
+as $$
+begin
+    return replace(convert_from(p_envelope, 'UTF8'), E'\\u0000', E'\\u003f');
+exception when data_exception or program_limit_exceeded then
+    return null;
+end
+$$;
+revoke all on function {schema}.inbox_messages_envelope(p_envelope bytea) from public;
+
+create or replace function {schema}.inbox_consumers()
+returns table (consumer text, dead bigint, paused_at timestamptz, failing_since timestamptz)
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+set row_security = off
+as $$
+begin
+    return query
+    with recursive lettered (name) as (
+        (select x.consumer from {schema}.inbox_dead x order by x.consumer limit 1)
+        union all
+        select (select x.consumer from {schema}.inbox_dead x where x.consumer > n.name order by x.consumer limit 1)
+          from lettered n where n.name is not null)
+    select c.name,
+           (select count(*) from (
+                select from {schema}.inbox_dead x
+                 where x.consumer = c.name
+                   and (select i.accepted_at from {schema}.inbox_applied(c.name, x.message_id) i) is null
+                 order by x.message_id limit 10000) counted),
+           (select p.paused_at from {schema}.inbox_pause p where p.consumer = c.name),
+           (select min(l.since) from {schema}.inbox_sample(c.name, 'infinity', 1) l
+             where l.trouble in ('retrying', 'exhausting'))
+      from ((select n.name from lettered n where n.name is not null limit 10000)
+            union
+            (select distinct p.consumer from {schema}.inbox_process p limit 10000)
+            union
+            select p.consumer from {schema}.inbox_pause p) c (name);
+end
+$$;
+revoke all on function {schema}.inbox_consumers() from public;
+
+create or replace function {schema}.inbox_landmark(
+    p_consumer text, p_known uuid, p_known_at timestamptz,
+    out is_lost boolean, out message_id uuid, out accepted_at timestamptz
+)
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+as $$
+begin
+    is_lost := (p_known is not null
+        and p_known_at > coalesce((select p.up_to from {schema}.inbox_pruned p where p.consumer = p_consumer), '-infinity')
+        and not exists (select from {schema}.inbox_applied(p_consumer, p_known))
+        and not exists (select from {schema}.inbox_queued(p_consumer, p_known))
+        and not exists (select from {schema}.inbox_blocker(p_consumer, p_known))
+        and not exists (select from {schema}.inbox_final f where f.consumer = p_consumer and f.message_id = p_known)) is true;
+    if exists (select from pg_index x
+                where x.indexrelid = to_regclass('{schema_in_text}.inbox_accepted_idx') and x.indisvalid)
+    then
+        select i.message_id, i.accepted_at into message_id, accepted_at from {schema}.inbox i
+         where i.consumer = p_consumer order by i.accepted_at desc limit 1;
+    else
+        select i.message_id, i.accepted_at into message_id, accepted_at from {schema}.inbox i
+         where i.consumer = p_consumer order by i.message_id desc limit 1;
+    end if;
+end
+$$;
+revoke all on function {schema}.inbox_landmark(p_consumer text, p_known uuid, p_known_at timestamptz, out is_lost boolean, out message_id uuid, out accepted_at timestamptz) from public;
 
 create or replace function {schema}.inbox_peek(
     p_consumer text, p_references text, p_attempts integer, p_recorded boolean
@@ -1640,7 +1921,7 @@ begin
     if finished <> '{}' then
         perform {schema}.inbox_review(p_consumer, finished, p_lane_rows is null);
     end if;
-    if p_max_rows > 0 then
+    if p_max_rows > 0 and not exists (select from {schema}.inbox_pause p where p.consumer = p_consumer) then
         select t.tids, t.lanes into tids, taken
           from {schema}.inbox_take_lanes(p_consumer, registered, p_run, held, scan_from,
                                          least(p_max_rows, 4096), p_lane_rows) t;
@@ -1664,6 +1945,28 @@ begin
 end
 $$;
 revoke all on function {schema}.inbox_fetch_lease(p_consumer text, p_run uuid, p_held text, p_max_rows integer, p_lane_rows integer) from public;
+
+create or replace function {schema}.inbox_due(p_consumer text)
+returns table (reference text, attempts integer, alone boolean, "partition" integer, "offset" bigint,
+               key bytea, payload bytea, envelope bytea)
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+as $$
+declare
+    taken constant record := {schema}.inbox_take(p_consumer, {schema}.inbox_authorize(p_consumer), null, '{}',
+                                                 {schema}.inbox_ready_from(p_consumer), 256);
+begin
+    if taken.lanes <> '{}' and not exists (select from {schema}.inbox_pause p where p.consumer = p_consumer) then
+        perform {schema}.inbox_review(p_consumer, taken.lanes, true), {schema}.inbox_limit_idle();
+        return query select * from {schema}.inbox_jobs(taken.tids);
+    end if;
+end
+$$;
 
 create or replace function {schema}.inbox_take_lanes(
     p_consumer text, p_registered boolean, p_run uuid, p_held uuid[], p_from timestamptz, p_rows integer,
@@ -2066,6 +2369,143 @@ begin
 end
 $$;
 
+create or replace function {schema}.inbox_set_paused(p_consumer text, p_paused boolean) returns boolean
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set lock_timeout = '10s'
+as $$
+begin
+    if (octet_length(p_consumer) between 1 and 63 and p_paused is not null) is not true then
+        raise exception using errcode = '22023', message = 'invalid consumer or state',
+            hint = 'pass a name of 1 to 63 bytes, and true or false';
+    elsif p_paused then
+        insert into {schema}.inbox_pause values (p_consumer) on conflict do nothing;
+    else
+        delete from {schema}.inbox_pause p where p.consumer = p_consumer;
+    end if;
+    return found;
+end
+$$;
+revoke all on function {schema}.inbox_set_paused(p_consumer text, p_paused boolean) from public;
+
+create or replace function {schema}.inbox_retry_now(p_consumer text, p_ids uuid[]) returns setof uuid
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+as $$
+begin
+    return query
+        update {schema}.inbox_deferred d set due_at = least(d.due_at, case when not d.alone then now() end)
+         where d.ctid = any (array(select r.tid from {schema}.inbox_lock_queued(p_consumer, p_ids) r))
+           and d.due_at is not null
+        returning d.message_id;
+end
+$$;
+revoke all on function {schema}.inbox_retry_now(p_consumer text, p_ids uuid[]) from public;
+
+create or replace function {schema}.inbox_discard(p_consumer text, p_ids uuid[]) returns setof uuid
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+set lock_timeout = '10s'
+as $$
+declare
+    tids constant tid[] := array(select r.tid from {schema}.inbox_lock_queued(p_consumer, p_ids) r);
+    ids uuid[];
+    lanes uuid[];
+begin
+    -- inbox_final keeps a duplicate from being applied, and reconciliation from resending the message.
+    with dropped as (
+        delete from {schema}.inbox_deferred d where d.ctid = any (tids) returning d.message_id, d.copy, d.lane),
+    final as (
+        insert into {schema}.inbox_final select p_consumer, d.message_id, d.copy from dropped d
+            on conflict do nothing)
+    select array_agg(d.message_id), array_agg(d.lane) into ids, lanes from dropped d;
+    perform {schema}.inbox_release(p_consumer, null, lanes);
+    return query select unnest(ids);
+end
+$$;
+revoke all on function {schema}.inbox_discard(p_consumer text, p_ids uuid[]) from public;
+
+create or replace function {schema}.inbox_lock_queued(p_consumer text, p_ids uuid[]) returns table (tid tid)
+language plpgsql volatile
+as $$
+begin
+    perform {schema}.inbox_limit_idle();
+    return query
+        select r.ctid from unnest(p_ids) m (id), lateral (
+               select d.ctid from {schema}.inbox_deferred d
+                where d.consumer = p_consumer and d.message_id between m.id and m.id and not d.blocked
+                order by d.message_id limit 1 for update skip locked) r;
+end
+$$;
+revoke all on function {schema}.inbox_lock_queued(p_consumer text, p_ids uuid[]) from public;
+
+create or replace function {schema}.inbox_rerun(
+    p_consumer text, p_references text, p_offsets bigint[], p_keys bytea[], p_payloads bytea[],
+    p_envelopes bytea[]
+) returns setof uuid
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+set lock_timeout = '10s'
+as $$
+declare
+    packed constant bytea := decode(p_references, 'hex');
+    ids constant uuid[] := {schema}.inbox_reference_ids(packed);
+    chosen integer[] := '{}';
+    applied tid;
+begin
+    if (cardinality(ids) = all (array[cardinality(p_offsets), cardinality(p_keys), cardinality(p_payloads),
+                                      cardinality(p_envelopes)])) is not true
+    then
+        raise exception using errcode = '22023', message = 'invalid batch',
+            hint = 'pass 96 hex digits and one element of each array for each message';
+    elsif not (exists (select from {schema}.inbox_process p where p.consumer = p_consumer)
+               or exists (select from {schema}.inbox_fence f where f.consumer = p_consumer))
+    then
+        raise exception using errcode = '22023',
+            message = 'this consumer reads no queue. Hint: run it with a client package''s consumer first';
+    end if;
+    perform {schema}.inbox_limit_idle();
+    for n in 1..cardinality(ids) loop
+        -- The inbox's trigger takes every delete for pruning. This time leaves no cutoff.
+        update {schema}.inbox set accepted_at = '-infinity' where ctid = (
+            select i.ctid from {schema}.inbox i
+             where i.consumer = p_consumer and i.message_id between ids[n] and ids[n]
+             order by i.message_id limit 1)
+        returning ctid into applied;
+        continue when not found;
+        delete from {schema}.inbox i where i.ctid = applied;
+        -- This copy may have been dead-lettered before another one was applied.
+        delete from {schema}.inbox_final f
+         where f.consumer = p_consumer and f.message_id = ids[n] and f.copy = {schema}.inbox_reference_copy(packed, n);
+        chosen := chosen || n;
+        return next ids[n];
+    end loop;
+    delete from {schema}.inbox_pruned p where p.consumer = p_consumer and p.up_to = '-infinity';
+    perform {schema}.inbox_add(
+                p_consumer, string_agg(substr(packed, m.n::integer * 48 - 47, 48), ''), null, array_agg(m.off),
+                array_agg(m.key), array_agg(m.payload), array_agg(m.envelope),
+                array_agg((extract(epoch from now()) * 1000)::bigint), null)
+       from unnest(p_offsets, p_keys, p_payloads, p_envelopes) with ordinality m (off, key, payload, envelope, n)
+      where m.n = any (chosen) having count(*) > 0;
+end
+$$;
+revoke all on function {schema}.inbox_rerun(p_consumer text, p_references text, p_offsets bigint[], p_keys bytea[], p_payloads bytea[], p_envelopes bytea[]) from public;
+
 create or replace function {schema}.report_consumer(consumer text, waits_since timestamptz default null,
     waiting bigint default null, instance text default '') returns void
 language plpgsql volatile security definer
@@ -2149,15 +2589,12 @@ set row_security = off
 set jit = off
 as $$
     with queue (is_small) as (
-        select pg_stat_get_live_tuples(t) + pg_stat_get_dead_tuples(t) < 100000
-          from cast('{schema_in_text}.inbox_deferred' as regclass) t)
+        select case when {schema}.inbox_is_clean()
+                    then not exists (select from {schema}.inbox_deferred offset 5000) else false end)
     select f.consumer, sum(f.dead)::bigint, sum(f.deferred)::bigint,
            extract(epoch from now() - min(f.since))::bigint
-      from (select d.consumer collate "C", count(*), 0, null::timestamptz
-              from {schema}.inbox_dead d
-             where not exists (select from {schema}.inbox i
-                                where (i.consumer, i.message_id) = (d.consumer, d.message_id))
-             group by d.consumer
+      from (select c.consumer collate "C", c.dead, 0, null::timestamptz
+              from {schema}.inbox_consumers() c where c.dead > 0
             union all
             select w.consumer, 0, count(*), min(w.created_at)
               from {schema}.inbox_deferred w
@@ -2430,6 +2867,164 @@ end
 $$;
 revoke all on function {schema}.inbox_requeue_update_lane(p_consumer text, p_lane uuid, p_position bigint, p_is_first boolean, p_trouble text, p_since timestamptz) from public;
 
+create or replace function {schema}.inbox_run_report(p_consumer text, p_run uuid, p_report text) returns text
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+as $$
+declare
+    moment constant timestamptz := clock_timestamp();
+    -- A sequence is the time of its report.
+    millis constant bigint := extract(epoch from moment) * 1000;
+    given constant record := {schema}.inbox_run_report_parse(p_report);
+    own {schema}.inbox_run;
+    found_warnings jsonb;
+begin
+    perform {schema}.inbox_authorize(p_consumer);
+    -- Otherwise a crash of the server would look like a restore.
+    if current_setting('synchronous_commit') = 'off' then
+        perform set_config('synchronous_commit', 'local', true);
+    end if;
+    select r.* into own from {schema}.inbox_run r where r.consumer = p_consumer and r.run = p_run for update;
+    if not found then
+        raise exception using errcode = '22023', message = 'unknown run',
+            hint = 'call inbox_run_heartbeat first';
+    end if;
+    -- The row of a run that was silent for an hour may just have been pruned.
+    if given.sequence > coalesce(own.sequence, millis - 3600000) then
+        own.rewound_at := moment;
+    end if;
+    found_warnings := {schema}.inbox_run_report_warnings(
+        p_consumer, given.source,
+        case when given.source = 'inbox'
+             then {schema}.inbox_run_report_is_unfed(p_consumer, own.reports, own.started_at) end,
+        {schema}.inbox_run_report_topics(p_consumer, given.source, given.patterns, given.handled),
+        own.rewound_at > moment - interval '1 hour');
+    update {schema}.inbox_run r
+       set report = given.report, source = given.source, warnings = found_warnings::text,
+           reports = r.reports + 1, sequence = greatest(r.sequence + 1, millis), rewound_at = own.rewound_at,
+           applied = given.applied,
+           applied_per_second = (given.applied - r.applied) * 1000 / greatest(millis - r.sequence, 1),
+           swept_to = {schema}.inbox_sweep_traces(p_consumer, r.swept_to)
+     where r.consumer = p_consumer and r.run = p_run
+    returning r.sequence into own.sequence;
+    return jsonb_build_object(
+        'paused', exists (select from {schema}.inbox_pause p where p.consumer = p_consumer),
+        'sequence', own.sequence, 'warnings', jsonb_path_query_array(found_warnings, '$.*'));
+end
+$$;
+revoke all on function {schema}.inbox_run_report(p_consumer text, p_run uuid, p_report text) from public;
+
+create or replace function {schema}.inbox_run_report_parse(
+    p_report text, out report text, out source text, out sequence bigint, out applied float8,
+    out patterns text[], out handled text[]
+)
+language plpgsql volatile
+as $$
+declare
+    bytes_max constant integer := 32768;
+    doc jsonb;
+begin
+    -- jsonb rejects NUL, and each character that the database's encoding lacks.
+    doc := regexp_replace(p_report, E'\\\\u[0-9a-fA-F]{4}', E'\\\\u003f', 'g');
+    source := left(doc ->> 'source', 16);
+    sequence := doc ->> 'sequence';
+    -- Kafka's clients take a name that starts with ^ for a regular expression.
+    patterns := array(
+        select case when starts_with(t, '^') then '%' else replace(translate(t, E'*\\', '%'), '_', E'\\_') end
+          from jsonb_array_elements_text(nullif(doc -> 'topics', 'null')) t);
+    select coalesce(sum((t.one ->> 'applied')::bigint), 0),
+           array_agg(distinct t.one ->> 'topic') filter (where t.one ->> 'topic' ~ '^[A-Za-z0-9._-]{1,249}$')
+      into applied, handled
+      from (select jsonb_array_elements(nullif(doc -> 'types', 'null')) limit 100) t (one);
+    report := case when octet_length(p_report) <= bytes_max then p_report
+                   when octet_length((doc - 'types')::text) <= bytes_max then (doc - 'types')::text end;
+exception when data_exception then
+    source := null;
+end
+$$;
+revoke all on function {schema}.inbox_run_report_parse(p_report text, out report text, out source text, out sequence bigint, out applied float8, out patterns text[], out handled text[]) from public;
+
+create or replace function {schema}.inbox_run_report_is_unfed(
+    p_consumer text, p_earlier_reports bigint, p_started_at timestamptz
+) returns boolean
+language plpgsql volatile
+as $$
+declare
+    -- Null without any destination.
+    is_declared boolean;
+    own_history text;
+begin
+    if to_regclass('{schema_in_text}._migrations') is not null then
+        select bool_or(split_part(d.config ->> 'broker', '?', 1) = 'inbox:' || p_consumer)
+          into is_declared from {schema}.destination d;
+        select i.history into own_history from {schema}.identity i;
+    end if;
+    return is_declared is not true
+       and (p_started_at < clock_timestamp() - interval '1 minute'
+            or is_declared is not null and p_earlier_reports >= 2)
+       and not exists (select from {schema}.inbox_fence f
+                        where f.consumer = p_consumer and f.incarnation is distinct from own_history);
+end
+$$;
+revoke all on function {schema}.inbox_run_report_is_unfed(p_consumer text, p_earlier_reports bigint, p_started_at timestamptz) from public;
+
+create or replace function {schema}.inbox_run_report_topics(
+    p_consumer text, p_source text, p_patterns text[], p_handled text[]
+) returns text
+language plpgsql volatile
+as $$
+begin
+    if p_source = 'inbox' then
+        insert into {schema}.inbox_topic
+        select p_consumer, h, now() from unnest(p_handled) h
+         where not exists (select from {schema}.inbox_topic t
+                            where t.consumer = p_consumer and t.topic = h and t.seen_at > now() - interval '1 hour')
+         order by h
+            on conflict on constraint inbox_topic_pkey do update set seen_at = excluded.seen_at;
+    elsif p_source = 'kafka' then
+        delete from {schema}.inbox_topic where ctid = any (array(
+            select t.ctid from {schema}.inbox_topic t
+             where t.consumer = p_consumer and (t.topic like any (p_patterns) or t.seen_at < now() - interval '7 days')
+               for update skip locked));
+        p_handled := array(select t.topic from {schema}.inbox_topic t where t.consumer = p_consumer);
+    else
+        return null;
+    end if;
+    return nullif(array_to_string(array(
+        select h from unnest(p_handled) h where p_patterns <> '{}' and not h like any (p_patterns)
+         order by h collate "C" limit 10), ', '), '');
+end
+$$;
+revoke all on function {schema}.inbox_run_report_topics(p_consumer text, p_source text, p_patterns text[], p_handled text[]) from public;
+
+create or replace function {schema}.inbox_run_report_warnings(
+    p_consumer text, p_source text, p_is_unfed boolean, p_topics text, p_is_rewound boolean
+) returns jsonb
+language sql stable
+as $$
+    select coalesce(jsonb_object_agg(w.cause, format('consumer "%s" %s', n.shown, w.text)), '{}')
+      from regexp_replace(p_consumer, '[^A-Za-z0-9._-]', '?', 'g') n (shown), lateral (values
+           ('unfed', p_is_unfed, format(
+               'gets no messages: it reads no broker, and no destination feeds it. Hint: run `outbox init '
+               '--consumer %s`, and restart the relay', case when n.shown ~ '[?]' then 'NAME' else n.shown end)),
+           ('unlisted_topic', p_source = 'inbox' and p_topics is not null, format(
+               'handles topics that its source lacks, and would not get them from Kafka: %s. Hint: add them '
+               'to its source, or remove them from its destination''s topics', p_topics)),
+           ('dropped_topic', p_source = 'kafka' and p_topics is not null, format(
+               'no longer gets topics that it handled before it moved to Kafka: %s. Hint: add them to its '
+               'source. If it does not need them, delete its rows in the table inbox_topic', p_topics)),
+           ('rewound', p_is_rewound,
+               'went back in time: its database has lost commits, as after a restore or a failover. Hint: run '
+               '`outbox reconcile --inbox URL --resend`')) w (cause, applies, text)
+     where w.applies
+$$;
+revoke all on function {schema}.inbox_run_report_warnings(p_consumer text, p_source text, p_is_unfed boolean, p_topics text, p_is_rewound boolean) from public;
+
 create or replace function {schema}.inbox_sweep(p_consumer text, p_since timestamptz) returns void
 language plpgsql volatile
 as $$
@@ -2648,6 +3243,7 @@ begin
         update {schema}.audit a set detail = null where a.detail is not null and a.at >= failed_since;
 
         perform {schema}.erase_inbox_rows(inbox.consumers, inbox.ids, inbox.letters);
+        perform {schema}.inbox_erase_traces();
         perform {schema}.erase_leftovers();
         if messages.seqs <> '{}' then
             unsent := {schema}.erase_messages(messages.seqs);
@@ -2776,7 +3372,24 @@ begin
         'inbox_record(text, text, uuid, integer, boolean)',
         'inbox_claim_recorded(text, text, integer, bigint)',
         'inbox_peek(text, text, integer, boolean)',
-        'inbox_draining(text, text)']) f;
+        'inbox_draining(text, text)',
+        'inbox_record_failure(text, uuid, text, text)',
+        'inbox_run_report(text, uuid, text)']) f;
+    perform {schema}.grant_if(r, g)
+       from unnest(array['outbox_operator', 'outbox_reader', 'outbox_relay']) r, unnest(array[
+        'select on {schema_in_text}.inbox_run, {schema_in_text}.landmark',
+        'execute on function {schema_in_text}.inbox_consumers()',
+        'execute on function {schema_in_text}.inbox_landmark(text, uuid, timestamptz)']) g;
+    perform {schema}.grant_if('outbox_relay', 'insert, update, delete on {schema_in_text}.landmark');
+    perform {schema}.grant_if(r, 'execute on function {schema_in_text}.inbox_messages(text, text, uuid[], bigint, bigint)')
+       from unnest(array['outbox_operator', 'outbox_reader']) r;
+    perform {schema}.grant_if('outbox_operator', 'execute on function {schema_in_text}.' || f)
+       from unnest(array[
+        'inbox_retry_now(text, uuid[])',
+        'inbox_discard(text, uuid[])',
+        'inbox_set_paused(text, boolean)',
+        'inbox_rerun(text, text, bigint[], bytea[], bytea[], bytea[])',
+        'inbox_erase_traces()']) f;
     perform {schema}.own_all();
 end
 $$;

@@ -68,10 +68,15 @@ const MYSQL: &[MySqlMigration] = &[
     MySqlMigration { version: 6, description: "changes", additive: true, sql: concat!(
         include_str!("../mysql/0006_append.sql"),
         include_str!("../mysql/0006_claim.sql"),
+        include_str!("../mysql/0006_failures.sql"),
         include_str!("../mysql/0006_heartbeat.sql"),
+        include_str!("../mysql/0006_messages.sql"),
         include_str!("../mysql/0006_peek.sql"),
         include_str!("../mysql/0006_record.sql"),
         include_str!("../mysql/0006_references.sql"),
+        include_str!("../mysql/0006_repair.sql"),
+        include_str!("../mysql/0006_report.sql"),
+        include_str!("../mysql/0006_store.sql"),
         include_str!("../mysql/0006_turns.sql"),
     ) },
 ];
@@ -129,10 +134,14 @@ pub fn mysql_consumers() -> Vec<String> {
         include_str!("../mysql/0005_queue.sql"),
         include_str!("../mysql/0006_append.sql"),
         include_str!("../mysql/0006_claim.sql"),
+        include_str!("../mysql/0006_failures.sql"),
         include_str!("../mysql/0006_heartbeat.sql"),
+        include_str!("../mysql/0006_messages.sql"),
         include_str!("../mysql/0006_peek.sql"),
         include_str!("../mysql/0006_record.sql"),
         include_str!("../mysql/0006_references.sql"),
+        include_str!("../mysql/0006_repair.sql"),
+        include_str!("../mysql/0006_report.sql"),
         include_str!("../mysql/0006_turns.sql"),
     )))
 }
@@ -331,6 +340,7 @@ mod tests {
             "drop procedure if exists outbox_check_consumer",
             "drop procedure if exists outbox_check_cron",
             "drop procedure if exists outbox_erase_condition",
+            "drop procedure if exists outbox_erase_messages",
             "drop procedure if exists outbox_erase_rows",
             "drop procedure if exists outbox_inbox_claim_one",
             "call outbox_add(",

@@ -205,3 +205,9 @@ create table {schema}.open_alert (
     id    bigint not null constraint open_alert_pkey primary key,
     alert text   not null constraint open_alert_size check (octet_length(alert) <= 65535)
 );
+
+-- A message that each consumer has applied, as a relay last saw it (inbox_landmark).
+create table {schema}.landmark (
+    consumer text collate "C" not null constraint landmark_pkey primary key,
+    state    text not null
+);

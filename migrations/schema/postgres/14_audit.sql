@@ -59,14 +59,17 @@ create trigger audit_retention after update on {schema}.keeping
     for each row when (new.retention::text is distinct from old.retention::text)
     execute function {schema}.audit_retention();
 
--- Audits an action on a consumer's dead letters, which may be in another database.
+-- Audits a repair at a consumer, whose inbox may be in another database.
 create function {schema}.audit_letters(action text, consumer text, letters bigint) returns void
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
 as $$
 begin
-    if (action in ('redrive', 'edit_letters', 'forget') and letters >= 0) is not true then
-        perform {schema}.refuse('action must be redrive, edit_letters or forget, and letters must not be negative');
+    if (action ~ '^(redrive|edit_letters|forget|(retry|discard|pause|resume|rerun)(_consumer)?)$'
+        and letters >= 0) is not true
+    then
+        perform {schema}.refuse('action must be redrive, edit_letters or forget, or another repair at a consumer, '
+                                'and letters must not be negative');
     end if;
     perform {schema}.note_decision(action, left(consumer, 256), letters);
 end

@@ -13,6 +13,18 @@ create table if not exists {schema}.inbox_run (
     stopped    boolean     not null,
     -- Since when it is presumed crashed. Its next heartbeat clears this.
     crashed_at timestamptz,
+    -- The rest is written by inbox_run_report. The report and the warnings are JSON.
+    report     text,
+    source     text,
+    warnings   text,
+    reports    bigint      not null default 0,
+    -- What the last report returned. A run that passes a larger one has seen a commit that is lost.
+    sequence   bigint,
+    rewound_at timestamptz,
+    applied    float8,
+    applied_per_second float8,
+    -- Where inbox_sweep_traces continues.
+    swept_to   uuid,
     constraint inbox_run_pkey primary key (consumer, run)
 ) with (fillfactor = 50);
 

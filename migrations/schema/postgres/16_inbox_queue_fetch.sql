@@ -89,7 +89,7 @@ begin
     if finished <> '{}' then
         perform {schema}.inbox_review(p_consumer, finished, p_lane_rows is null);
     end if;
-    if p_max_rows > 0 then
+    if p_max_rows > 0 and not exists (select from {schema}.inbox_pause p where p.consumer = p_consumer) then
         select t.tids, t.lanes into tids, taken
           from {schema}.inbox_take_lanes(p_consumer, registered, p_run, held, scan_from,
                                          least(p_max_rows, 4096), p_lane_rows) t;
@@ -130,7 +130,7 @@ declare
     taken constant record := {schema}.inbox_take(p_consumer, {schema}.inbox_authorize(p_consumer), null, '{}',
                                                  {schema}.inbox_ready_from(p_consumer), 256);
 begin
-    if taken.lanes <> '{}' then
+    if taken.lanes <> '{}' and not exists (select from {schema}.inbox_pause p where p.consumer = p_consumer) then
         perform {schema}.inbox_review(p_consumer, taken.lanes, true), {schema}.inbox_limit_idle();
         return query select * from {schema}.inbox_jobs(taken.tids);
     end if;

@@ -435,6 +435,7 @@ begin
         update {schema}.audit a set detail = null where a.detail is not null and a.at >= failed_since;
 
         perform {schema}.erase_inbox_rows(inbox.consumers, inbox.ids, inbox.letters);
+        perform {schema}.inbox_erase_traces();
         perform {schema}.erase_leftovers();
         if messages.seqs <> '{}' then
             unsent := {schema}.erase_messages(messages.seqs);

@@ -223,7 +223,24 @@ begin
         'inbox_record(text, text, uuid, integer, boolean)',
         'inbox_claim_recorded(text, text, integer, bigint)',
         'inbox_peek(text, text, integer, boolean)',
-        'inbox_draining(text, text)']) f;
+        'inbox_draining(text, text)',
+        'inbox_record_failure(text, uuid, text, text)',
+        'inbox_run_report(text, uuid, text)']) f;
+    perform {schema}.grant_if(r, g)
+       from unnest(array['outbox_operator', 'outbox_reader', 'outbox_relay']) r, unnest(array[
+        'select on {schema_in_text}.inbox_run, {schema_in_text}.landmark',
+        'execute on function {schema_in_text}.inbox_consumers()',
+        'execute on function {schema_in_text}.inbox_landmark(text, uuid, timestamptz)']) g;
+    perform {schema}.grant_if('outbox_relay', 'insert, update, delete on {schema_in_text}.landmark');
+    perform {schema}.grant_if(r, 'execute on function {schema_in_text}.inbox_messages(text, text, uuid[], bigint, bigint)')
+       from unnest(array['outbox_operator', 'outbox_reader']) r;
+    perform {schema}.grant_if('outbox_operator', 'execute on function {schema_in_text}.' || f)
+       from unnest(array[
+        'inbox_retry_now(text, uuid[])',
+        'inbox_discard(text, uuid[])',
+        'inbox_set_paused(text, boolean)',
+        'inbox_rerun(text, text, bigint[], bytea[], bytea[], bytea[])',
+        'inbox_erase_traces()']) f;
     perform {schema}.give_rights();
 end
 $$;

@@ -11,7 +11,7 @@ pub enum Role {
     /// Services and consumers: enqueue and use the inbox. Can read no message but those in
     /// consumers' queues.
     Writer,
-    /// People and dashboards: read everything except the content of consumers' dead letters.
+    /// People and dashboards: read everything except the payloads of consumers' dead letters.
     Reader,
     /// Relays: deliver and run maintenance. Cannot change a message, or move a cursor backward.
     Relay,
@@ -49,7 +49,7 @@ const TABLES: &[(Role, &str, &str)] = &[
     (
         Relay,
         "insert, update, delete",
-        "relay visit unrouted prepared open_alert",
+        "relay visit unrouted prepared open_alert landmark",
     ),
     (
         Relay,
@@ -76,7 +76,8 @@ const PROCEDURES: &[(Role, &str)] = &[
         "enqueue enqueue_bytes enqueue_many accept dead_letter report_consumer prune_inbox \
          inbox_check inbox_identify inbox_start inbox_claim inbox_verify inbox_defer inbox_due \
          inbox_heartbeat inbox_fetch inbox_requeue inbox_run_heartbeat inbox_record \
-         inbox_claim_recorded inbox_peek inbox_draining inbox_fetch_lanes",
+         inbox_claim_recorded inbox_peek inbox_draining inbox_record_failure inbox_run_report \
+         inbox_fetch_lanes",
     ),
     (
         Relay,
@@ -85,7 +86,12 @@ const PROCEDURES: &[(Role, &str)] = &[
     ),
     (Reader, "procedures replication protected inbox_queues"),
     (Operator, "restore_rows delete_orphans"),
-    (Operator, "inbox_redrive inbox_release"),
+    (Reader, "inbox_consumers inbox_messages inbox_landmark"),
+    (
+        Operator,
+        "inbox_redrive inbox_release inbox_retry_now inbox_discard inbox_set_paused inbox_rerun \
+         inbox_erase_traces",
+    ),
     (Reader, "captures"),
     (Operator, "note_repair"),
     (Operator, "note_decision enqueue enqueue_bytes enqueue_many"),

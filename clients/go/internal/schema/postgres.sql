@@ -201,7 +201,7 @@ begin
            '27:728aa6f7bee96789648ecc982f896e613f40c986cb96b1575a436ed83d570a0f595dc9382dcc2668545b1053e444e2f8',
            '28:757d907ed052748ed1638f78f0ffa6e2f4c5eb462317026a926a3ddd651a71e4acdbd3b52d667fcf10f5fc9e7a0043ed',
            '29:91b6d49250da17e98b1b4b291bec02661d28c18165eb0fe064ad87648369a22cd20212d46d321a4380785c583e692218',
-           '30:50d532617ab7a1eacc92f7eb21af0b845b949c101d152b15e1f23c1501b4ca0c1c13fba920cc87aaca1ebb140443a98e',
+           '30:5404a71aaa4f873573de0db4ab6e3c007c5d780c6cefcdbf33894206e05ff13b79ae5a31409da267bc4b94e273199245',
            '2:304b7fd947b8691b0b26c401efc64c312682f9e9410c874c4d8a6dedb78283b481302cf34bc0d5ef9569378bdd725b6c',
            '3:afe80b9c577ca0945de79d79eaf53ca65dc11fce6de9b2325b75c8d2b5e6784400cc19d314ae6763e927ff79fb8a5064',
            '4:83953d7fbe5d9635f74d9e35f033b57458e72bb18ffc2074a234be483219b6ebb94b375363fa1885296e70111ff67571',
@@ -1343,6 +1343,12 @@ $$;
 create table "outbox".open_alert (
     id    bigint not null constraint open_alert_pkey primary key,
     alert text   not null constraint open_alert_size check (octet_length(alert) <= 65535)
+);
+
+-- A message that each consumer has applied, as a relay last saw it (inbox_landmark).
+create table "outbox".landmark (
+    consumer text collate "C" not null constraint landmark_pkey primary key,
+    state    text not null
 );
 
 -- File: 08_progress.sql
@@ -3416,14 +3422,17 @@ create trigger audit_retention after update on "outbox".keeping
     for each row when (new.retention::text is distinct from old.retention::text)
     execute function "outbox".audit_retention();
 
--- Audits an action on a consumer's dead letters, which may be in another database.
+-- Audits a repair at a consumer, whose inbox may be in another database.
 create function "outbox".audit_letters(action text, consumer text, letters bigint) returns void
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
 as $$
 begin
-    if (action in ('redrive', 'edit_letters', 'forget') and letters >= 0) is not true then
-        perform "outbox".refuse('action must be redrive, edit_letters or forget, and letters must not be negative');
+    if (action ~ '^(redrive|edit_letters|forget|(retry|discard|pause|resume|rerun)(_consumer)?)$'
+        and letters >= 0) is not true
+    then
+        perform "outbox".refuse('action must be redrive, edit_letters or forget, or another repair at a consumer, '
+                                'and letters must not be negative');
     end if;
     perform "outbox".note_decision(action, left(consumer, 256), letters);
 end
@@ -5273,6 +5282,18 @@ create table if not exists "outbox".inbox_run (
     stopped    boolean     not null,
     -- Since when it is presumed crashed. Its next heartbeat clears this.
     crashed_at timestamptz,
+    -- The rest is written by inbox_run_report. The report and the warnings are JSON.
+    report     text,
+    source     text,
+    warnings   text,
+    reports    bigint      not null default 0,
+    -- What the last report returned. A run that passes a larger one has seen a commit that is lost.
+    sequence   bigint,
+    rewound_at timestamptz,
+    applied    float8,
+    applied_per_second float8,
+    -- Where inbox_sweep_traces continues.
+    swept_to   uuid,
     constraint inbox_run_pkey primary key (consumer, run)
 ) with (fillfactor = 50);
 
@@ -5345,6 +5366,113 @@ create or replace function "outbox".inbox_held_lane(p_lanes bytea, p_n integer) 
 language sql immutable parallel safe
 as $$
     select encode(substr(p_lanes, (p_n - 1) * 16 + 1, 16), 'hex')::uuid
+$$;
+
+-- File: 16_inbox_failures.sql
+
+-- The stack traces of failed attempts (consumer/README.md). 16_inbox_lanes.sql explains the settings.
+
+-- The last failure of each queued or dead message. These are no columns of inbox_deferred, because
+-- ALTER TABLE would wait for running handlers.
+create table if not exists "outbox".inbox_failure (
+    consumer   text        collate "C" not null,
+    message_id uuid        not null,
+    event_type text,
+    trace      text,
+    -- A crash or an older runtime stores another error without a trace. This one is then not shown.
+    error_hash integer     not null,
+    failed_at  timestamptz not null,
+    constraint inbox_failure_pkey primary key (consumer, message_id)
+);
+
+-- Adds the event type and the stack trace to the error that inbox_requeue has just stored. If they
+-- cannot be stored, it only warns, so that the caller can still commit.
+create or replace function "outbox".inbox_record_failure(
+    p_consumer text, p_message_id uuid, p_event_type text, p_trace text
+) returns void
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+set lock_timeout = '1s'
+as $$
+declare
+    trace_bytes_max constant integer := 8192;
+begin
+    perform "outbox".inbox_authorize(p_consumer);
+    p_trace := left(p_trace, trace_bytes_max);
+    while octet_length(p_trace) > trace_bytes_max loop
+        p_trace := left(p_trace, (trace_bytes_max - octet_length(p_trace) - 3) / 4);
+    end loop;
+    begin
+        insert into "outbox".inbox_failure
+        select p_consumer, p_message_id, nullif(left(p_event_type, 1024), ''), nullif(p_trace, ''),
+               hashtext(e.error), clock_timestamp()
+          from coalesce(
+               (select d.error from "outbox".inbox_deferred d
+                 where d.consumer = p_consumer and d.message_id between p_message_id and p_message_id
+                 order by d.message_id limit 1),
+               (select x.error from "outbox".inbox_dead x
+                 where x.id = (select n.id from "outbox".inbox_last_letter(p_consumer, p_message_id) n))) e (error)
+         where e.error is not null
+            on conflict on constraint inbox_failure_pkey do update
+           set event_type = excluded.event_type, trace = excluded.trace,
+               error_hash = excluded.error_hash, failed_at = excluded.failed_at;
+    exception when others then
+        raise warning 'the stack trace of message % was not stored: %', p_message_id, sqlerrm;
+    end;
+end
+$$;
+
+-- One row: the id of a message's newest dead letter, or null.
+create or replace function "outbox".inbox_last_letter(p_consumer text, p_id uuid) returns table (id bigint)
+language sql stable
+as $$
+    select max(n.id) from (select x.id from "outbox".inbox_dead x
+                            where x.consumer = p_consumer and x.message_id between p_id and p_id
+                            order by x.message_id offset 0) n
+$$;
+
+-- Deletes the traces whose messages are gone, among the next 1,000 from p_from on. Returns where the
+-- next call continues. It runs with its caller's settings.
+create or replace function "outbox".inbox_sweep_traces(p_consumer text, p_from uuid) returns uuid
+language plpgsql volatile
+as $$
+declare
+    rows_max constant integer := 1000;
+    ids constant uuid[] := array(
+        select f.message_id from "outbox".inbox_failure f
+         where f.consumer = p_consumer
+           and f.message_id >= coalesce(p_from, '00000000-0000-0000-0000-000000000000')
+         order by f.message_id limit rows_max);
+begin
+    delete from "outbox".inbox_failure where ctid = any (array(
+        select (select f.ctid from "outbox".inbox_failure f
+                 where f.consumer = p_consumer and f.message_id = m.id for update skip locked)
+          from unnest(ids) m (id)
+         where (select q.lane from "outbox".inbox_queued(p_consumer, m.id) q) is null
+           and (select b.id from "outbox".inbox_blocker(p_consumer, m.id) b) is null));
+    return ids[rows_max];
+end
+$$;
+
+-- Deletes every trace whose message is gone, because nothing connects it with a subject any more.
+create or replace function "outbox".inbox_erase_traces() returns void
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_nestloop = off
+set jit = off
+as $$
+begin
+    delete from "outbox".inbox_failure f
+     where not exists (select from "outbox".inbox_deferred d
+                        where (d.consumer, d.message_id) = (f.consumer, f.message_id))
+       and not exists (select from "outbox".inbox_dead x
+                        where (x.consumer, x.message_id) = (f.consumer, f.message_id));
+end
 $$;
 
 -- File: 16_inbox_heartbeat.sql
@@ -6013,6 +6141,197 @@ as $$
                               from "outbox".inbox_rows(p_consumer, l.lane, l.head, 16) h
                            ) r (rows, size, first, last, oldest, tid)
              where r.rows > 0) x (trouble, since, tid, oldest, size)
+$$;
+
+-- File: 16_inbox_messages.sql
+
+-- What operators read about a consumer's messages (docs/reference/sql.md). No function here writes,
+-- locks a row or shows a payload. 16_inbox_lanes.sql explains the settings.
+
+-- Returns messages with their states. p_kind selects them:
+--
+--   failing  p_limit each of the retrying, the postponed and the dead ones
+--   queued   p_limit of the queue, after the id p_ids[1]
+--   dead     p_limit dead letters, after the letter p_after
+--   ids      those of p_ids that the consumer knows, with their traces
+create or replace function "outbox".inbox_messages(
+    p_consumer text, p_kind text, p_ids uuid[], p_after bigint, p_limit bigint
+) returns table (message_id uuid, state text, letter bigint, topic text, event_type text, store text,
+                 key bytea, attempts bigint, error text, trace text, enqueued_at timestamptz,
+                 failed_at timestamptz, next_attempt_at timestamptz, applied_at timestamptz, behind bigint,
+                 blocked_by uuid, holds_key boolean)
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+as $$
+declare
+    -- The only ids in a report are those of running messages.
+    reports constant text := (
+        select string_agg(replace(r.report, '-', ''), '') from "outbox".inbox_run r
+         where p_kind = 'ids' and r.consumer = p_consumer and not r.stopped and r.crashed_at is null
+           and r.silent_at > clock_timestamp());
+begin
+    return query
+    select c.id, s.state, x.id, e.topic,
+           case when s.state <> 'done' then coalesce(f.event_type, nullif(e.headers ->> 'ce_type', ''), e.topic) end,
+           e.headers ->> 'outbox-store', coalesce(x.key, d.key),
+           coalesce(x.attempts, d.attempts + d.crashes, 0)::bigint, coalesce(x.error, d.error),
+           case when p_kind = 'ids' then f.trace end, d.created_at, coalesce(x.dead_at, f.failed_at),
+           case when s.state in ('retrying', 'postponed') then d.due_at end,
+           case when s.state = 'done' then (select i.accepted_at from "outbox".inbox_applied(p_consumer, c.id) i) end,
+           case when s.state not in ('retrying', 'postponed', 'dead') or (l.tail > d.position) is not true then 0
+                when l.tail - d.position > 100 then l.tail - d.position
+                else (select count(*) from "outbox".inbox_rows(p_consumer, d.lane, d.position + 1, 100)) end,
+           case when s.state = 'blocked' then h.message_id end, (d.blocked or d.key is not null) is true
+      from "outbox".inbox_messages_choose(p_consumer, p_kind, p_ids, p_after, p_limit) c
+      left join lateral (select n.* from "outbox".inbox_dead n where n.id = c.letter limit 1) x on true
+      left join lateral (select q.* from "outbox".inbox_deferred q
+                          where q.consumer = p_consumer and q.message_id between c.id and c.id
+                            and q.blocked = (c.letter is not null)
+                          order by q.message_id limit 1) d on true
+      left join lateral (select n.* from "outbox".inbox_lane n
+                          where n.consumer = p_consumer and n.lane = d.lane limit 1) l on true
+      left join lateral "outbox".inbox_rows(p_consumer, d.lane, l.head, 1) h on true
+      left join lateral (select n.* from "outbox".inbox_failure n
+                          where n.consumer = p_consumer and n.message_id = c.id
+                            and n.error_hash = hashtext(coalesce(x.error, d.error)) limit 1) f on true,
+           lateral (select coalesce(x.topic, j.doc ->> 'topic'), coalesce(x.headers, j.doc -> 'headers')
+                      from (select "outbox".inbox_messages_envelope(nullif(d.envelope, '')) offset 0) j (doc)
+                   ) e (topic, headers),
+           lateral (select case
+               when c.letter is not null then 'dead'
+               when d.lane is null and (p_kind <> 'ids'
+                    or exists (select from "outbox".inbox_applied(p_consumer, c.id))
+                    or (select true from "outbox".inbox_final n where n.consumer = p_consumer and n.message_id = c.id limit 1))
+               then 'done'
+               when h.position < d.position and (h.blocked or h.due_at is not null) then 'blocked'
+               when d.due_at is not null
+               then case when l.trouble in ('postponed', 'unavailable') then 'postponed' else 'retrying' end
+               when strpos(reports, replace(c.id::text, '-', '')) > 0 then 'running'
+               when d.lane is not null then 'waiting' end offset 0) s (state)
+     where s.state is not null and (p_kind <> 'failing' or s.state in ('retrying', 'postponed', 'dead'));
+end
+$$;
+
+-- The messages for inbox_messages, and the letters of the dead ones. It is inlined, so both see one
+-- snapshot.
+create or replace function "outbox".inbox_messages_choose(
+    p_consumer text, p_kind text, p_ids uuid[], p_after bigint, p_limit bigint
+) returns table (id uuid, letter bigint)
+language sql stable
+as $$
+    select h.message_id, null::bigint
+      from (values ('{exhausting,retrying}'::text[]), ('{unavailable,postponed}')) s (troubles), lateral (
+           select l.* from unnest(s.troubles) t, lateral (
+                  select l.lane, l.head from "outbox".inbox_lane l
+                   where l.consumer = p_consumer and l.trouble = t order by l.trouble_since offset 0) l
+            limit p_limit) l,
+           lateral "outbox".inbox_rows(p_consumer, l.lane, l.head, 1) h
+     where p_kind = 'failing'
+    union all
+    (select x.message_id, x.id from "outbox".inbox_dead x
+      where p_kind = 'failing' and x.consumer = p_consumer
+        and (select i.accepted_at from "outbox".inbox_applied(p_consumer, x.message_id) i) is null
+      order by x.message_id desc limit p_limit)
+    union all
+    (select d.message_id, null from "outbox".inbox_deferred d
+      where p_kind = 'queued' and d.consumer = p_consumer and d.message_id > p_ids[1] and not d.blocked
+      order by d.message_id limit p_limit)
+    union all
+    (select x.message_id, x.id from "outbox".inbox_dead x
+      where p_kind = 'dead' and x.consumer = p_consumer and x.id > p_after
+        and (select i.accepted_at from "outbox".inbox_applied(p_consumer, x.message_id) i) is null
+      order by x.id limit p_limit)
+    union all
+    select m.id, (select n.id from "outbox".inbox_last_letter(p_consumer, m.id) n
+                   where not exists (select from "outbox".inbox_applied(p_consumer, m.id))
+                     and not exists (select from "outbox".inbox_queued(p_consumer, m.id) q where not q.blocked))
+      from (select distinct unnest(p_ids)) m (id) where p_kind = 'ids'
+$$;
+
+-- An envelope as JSON, or null if it cannot be read.
+create or replace function "outbox".inbox_messages_envelope(p_envelope bytea) returns jsonb
+language plpgsql stable strict
+as $$
+begin
+    return replace(convert_from(p_envelope, 'UTF8'), E'\\u0000', E'\\u003f');
+exception when data_exception or program_limit_exceeded then
+    return null;
+end
+$$;
+
+-- What inbox_queues lacks, for each consumer that has a process, a pause or a dead letter. It counts
+-- up to 10,000 dead letters for each, and shows no content, so relays may call it.
+create or replace function "outbox".inbox_consumers()
+returns table (consumer text, dead bigint, paused_at timestamptz, failing_since timestamptz)
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+set row_security = off
+as $$
+begin
+    return query
+    with recursive lettered (name) as (
+        (select x.consumer from "outbox".inbox_dead x order by x.consumer limit 1)
+        union all
+        select (select x.consumer from "outbox".inbox_dead x where x.consumer > n.name order by x.consumer limit 1)
+          from lettered n where n.name is not null)
+    select c.name,
+           (select count(*) from (
+                select from "outbox".inbox_dead x
+                 where x.consumer = c.name
+                   and (select i.accepted_at from "outbox".inbox_applied(c.name, x.message_id) i) is null
+                 order by x.message_id limit 10000) counted),
+           (select p.paused_at from "outbox".inbox_pause p where p.consumer = c.name),
+           (select min(l.since) from "outbox".inbox_sample(c.name, 'infinity', 1) l
+             where l.trouble in ('retrying', 'exhausting'))
+      from ((select n.name from lettered n where n.name is not null limit 10000)
+            union
+            (select distinct p.consumer from "outbox".inbox_process p limit 10000)
+            union
+            select p.consumer from "outbox".inbox_pause p) c (name);
+end
+$$;
+
+-- Returns whether the inbox has lost p_known, which the consumer applied at p_known_at, and the
+-- message to ask for next time. A relay thereby notices a restore.
+create or replace function "outbox".inbox_landmark(
+    p_consumer text, p_known uuid, p_known_at timestamptz,
+    out is_lost boolean, out message_id uuid, out accepted_at timestamptz
+)
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+as $$
+begin
+    is_lost := (p_known is not null
+        and p_known_at > coalesce((select p.up_to from "outbox".inbox_pruned p where p.consumer = p_consumer), '-infinity')
+        and not exists (select from "outbox".inbox_applied(p_consumer, p_known))
+        and not exists (select from "outbox".inbox_queued(p_consumer, p_known))
+        and not exists (select from "outbox".inbox_blocker(p_consumer, p_known))
+        and not exists (select from "outbox".inbox_final f where f.consumer = p_consumer and f.message_id = p_known)) is true;
+    if exists (select from pg_index x
+                where x.indexrelid = to_regclass('"outbox".inbox_accepted_idx') and x.indisvalid)
+    then
+        select i.message_id, i.accepted_at into message_id, accepted_at from "outbox".inbox i
+         where i.consumer = p_consumer order by i.accepted_at desc limit 1;
+    else
+        select i.message_id, i.accepted_at into message_id, accepted_at from "outbox".inbox i
+         where i.consumer = p_consumer order by i.message_id desc limit 1;
+    end if;
+end
 $$;
 
 -- File: 16_inbox_peek.sql
@@ -6727,7 +7046,7 @@ begin
     if finished <> '{}' then
         perform "outbox".inbox_review(p_consumer, finished, p_lane_rows is null);
     end if;
-    if p_max_rows > 0 then
+    if p_max_rows > 0 and not exists (select from "outbox".inbox_pause p where p.consumer = p_consumer) then
         select t.tids, t.lanes into tids, taken
           from "outbox".inbox_take_lanes(p_consumer, registered, p_run, held, scan_from,
                                          least(p_max_rows, 4096), p_lane_rows) t;
@@ -6768,7 +7087,7 @@ declare
     taken constant record := "outbox".inbox_take(p_consumer, "outbox".inbox_authorize(p_consumer), null, '{}',
                                                  "outbox".inbox_ready_from(p_consumer), 256);
 begin
-    if taken.lanes <> '{}' then
+    if taken.lanes <> '{}' and not exists (select from "outbox".inbox_pause p where p.consumer = p_consumer) then
         perform "outbox".inbox_review(p_consumer, taken.lanes, true), "outbox".inbox_limit_idle();
         return query select * from "outbox".inbox_jobs(taken.tids);
     end if;
@@ -7211,6 +7530,156 @@ begin
 end
 $$;
 
+-- File: 16_inbox_repair.sql
+
+-- An operator's repairs at a consumer (docs/reference/sql.md). 16_inbox_lanes.sql explains the
+-- settings. An inbox may have no audit log beside it, so the caller notes them with audit_letters.
+
+-- The consumers that are paused. A fetch returns nothing for them.
+create table if not exists "outbox".inbox_pause (
+    consumer  text        collate "C" not null constraint inbox_pause_pkey primary key,
+    paused_at timestamptz not null default clock_timestamp()
+);
+
+-- Pauses or resumes a consumer. Returns whether that changed anything.
+create or replace function "outbox".inbox_set_paused(p_consumer text, p_paused boolean) returns boolean
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set lock_timeout = '10s'
+as $$
+begin
+    if (octet_length(p_consumer) between 1 and 63 and p_paused is not null) is not true then
+        raise exception using errcode = '22023', message = 'invalid consumer or state',
+            hint = 'pass a name of 1 to 63 bytes, and true or false';
+    elsif p_paused then
+        insert into "outbox".inbox_pause values (p_consumer) on conflict do nothing;
+    else
+        delete from "outbox".inbox_pause p where p.consumer = p_consumer;
+    end if;
+    return found;
+end
+$$;
+
+-- Makes retrying and postponed messages due now, and returns their ids. A message that runs alone is
+-- due within 2 s anyway, and its time keeps a second process from starting it.
+create or replace function "outbox".inbox_retry_now(p_consumer text, p_ids uuid[]) returns setof uuid
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+as $$
+begin
+    return query
+        update "outbox".inbox_deferred d set due_at = least(d.due_at, case when not d.alone then now() end)
+         where d.ctid = any (array(select r.tid from "outbox".inbox_lock_queued(p_consumer, p_ids) r))
+           and d.due_at is not null
+        returning d.message_id;
+end
+$$;
+
+-- Deletes queued messages, lets their keys continue, and returns their ids.
+create or replace function "outbox".inbox_discard(p_consumer text, p_ids uuid[]) returns setof uuid
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+set lock_timeout = '10s'
+as $$
+declare
+    tids constant tid[] := array(select r.tid from "outbox".inbox_lock_queued(p_consumer, p_ids) r);
+    ids uuid[];
+    lanes uuid[];
+begin
+    -- inbox_final keeps a duplicate from being applied, and reconciliation from resending the message.
+    with dropped as (
+        delete from "outbox".inbox_deferred d where d.ctid = any (tids) returning d.message_id, d.copy, d.lane),
+    final as (
+        insert into "outbox".inbox_final select p_consumer, d.message_id, d.copy from dropped d
+            on conflict do nothing)
+    select array_agg(d.message_id), array_agg(d.lane) into ids, lanes from dropped d;
+    perform "outbox".inbox_release(p_consumer, null, lanes);
+    return query select unnest(ids);
+end
+$$;
+
+-- Locks the rows of queued messages for a repair. It skips those that a handler's transaction holds.
+create or replace function "outbox".inbox_lock_queued(p_consumer text, p_ids uuid[]) returns table (tid tid)
+language plpgsql volatile
+as $$
+begin
+    perform "outbox".inbox_limit_idle();
+    return query
+        select r.ctid from unnest(p_ids) m (id), lateral (
+               select d.ctid from "outbox".inbox_deferred d
+                where d.consumer = p_consumer and d.message_id between m.id and m.id and not d.blocked
+                order by d.message_id limit 1 for update skip locked) r;
+end
+$$;
+
+-- Queues again those of the messages that the consumer has applied, and returns their ids. The
+-- arguments are those of inbox_append. The messages' age counts from now, or they would look like lag.
+create or replace function "outbox".inbox_rerun(
+    p_consumer text, p_references text, p_offsets bigint[], p_keys bytea[], p_payloads bytea[],
+    p_envelopes bytea[]
+) returns setof uuid
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+set lock_timeout = '10s'
+as $$
+declare
+    packed constant bytea := decode(p_references, 'hex');
+    ids constant uuid[] := "outbox".inbox_reference_ids(packed);
+    chosen integer[] := '{}';
+    applied tid;
+begin
+    if (cardinality(ids) = all (array[cardinality(p_offsets), cardinality(p_keys), cardinality(p_payloads),
+                                      cardinality(p_envelopes)])) is not true
+    then
+        raise exception using errcode = '22023', message = 'invalid batch',
+            hint = 'pass 96 hex digits and one element of each array for each message';
+    elsif not (exists (select from "outbox".inbox_process p where p.consumer = p_consumer)
+               or exists (select from "outbox".inbox_fence f where f.consumer = p_consumer))
+    then
+        raise exception using errcode = '22023',
+            message = 'this consumer reads no queue. Hint: run it with a client package''s consumer first';
+    end if;
+    perform "outbox".inbox_limit_idle();
+    for n in 1..cardinality(ids) loop
+        -- The inbox's trigger takes every delete for pruning. This time leaves no cutoff.
+        update "outbox".inbox set accepted_at = '-infinity' where ctid = (
+            select i.ctid from "outbox".inbox i
+             where i.consumer = p_consumer and i.message_id between ids[n] and ids[n]
+             order by i.message_id limit 1)
+        returning ctid into applied;
+        continue when not found;
+        delete from "outbox".inbox i where i.ctid = applied;
+        -- This copy may have been dead-lettered before another one was applied.
+        delete from "outbox".inbox_final f
+         where f.consumer = p_consumer and f.message_id = ids[n] and f.copy = "outbox".inbox_reference_copy(packed, n);
+        chosen := chosen || n;
+        return next ids[n];
+    end loop;
+    delete from "outbox".inbox_pruned p where p.consumer = p_consumer and p.up_to = '-infinity';
+    perform "outbox".inbox_add(
+                p_consumer, string_agg(substr(packed, m.n::integer * 48 - 47, 48), ''), null, array_agg(m.off),
+                array_agg(m.key), array_agg(m.payload), array_agg(m.envelope),
+                array_agg((extract(epoch from now()) * 1000)::bigint), null)
+       from unnest(p_offsets, p_keys, p_payloads, p_envelopes) with ordinality m (off, key, payload, envelope, n)
+      where m.n = any (chosen) having count(*) > 0;
+end
+$$;
+
 -- File: 16_inbox_reports.sql
 
 -- Reports of consumers and about them, and pruning. Like the contract's functions, these need no outbox.
@@ -7339,15 +7808,12 @@ set row_security = off
 set jit = off
 as $$
     with queue (is_small) as (
-        select pg_stat_get_live_tuples(t) + pg_stat_get_dead_tuples(t) < 100000
-          from cast('"outbox".inbox_deferred' as regclass) t)
+        select case when "outbox".inbox_is_clean()
+                    then not exists (select from "outbox".inbox_deferred offset 5000) else false end)
     select f.consumer, sum(f.dead)::bigint, sum(f.deferred)::bigint,
            extract(epoch from now() - min(f.since))::bigint
-      from (select d.consumer collate "C", count(*), 0, null::timestamptz
-              from "outbox".inbox_dead d
-             where not exists (select from "outbox".inbox i
-                                where (i.consumer, i.message_id) = (d.consumer, d.message_id))
-             group by d.consumer
+      from (select c.consumer collate "C", c.dead, 0, null::timestamptz
+              from "outbox".inbox_consumers() c where c.dead > 0
             union all
             select w.consumer, 0, count(*), min(w.created_at)
               from "outbox".inbox_deferred w
@@ -7654,6 +8120,180 @@ begin
         p_envelope, p_created_ms, p_attempts, p_error, p_retry_ms, p_ticket, p_max_attempts, true,
         p_block_key) r;
 end
+$$;
+
+-- File: 16_inbox_run_report.sql
+
+-- What a process reports about its work, and the warnings that it gets back (consumer/README.md).
+-- A step has no settings or privileges of its own, and runs with those of its caller.
+
+-- The topics that a consumer has handled without a broker, until it subscribes to them on Kafka.
+create table if not exists "outbox".inbox_topic (
+    consumer text        collate "C" not null,
+    topic    text        collate "C" not null,
+    seen_at  timestamptz not null,
+    constraint inbox_topic_pkey primary key (consumer, topic)
+);
+
+-- Stores a run's report, after its heartbeat. Returns JSON: paused, sequence and warnings. A report
+-- that cannot be read counts as empty, because an error would also undo the heartbeat.
+create or replace function "outbox".inbox_run_report(p_consumer text, p_run uuid, p_report text) returns text
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+as $$
+declare
+    moment constant timestamptz := clock_timestamp();
+    -- A sequence is the time of its report.
+    millis constant bigint := extract(epoch from moment) * 1000;
+    given constant record := "outbox".inbox_run_report_parse(p_report);
+    own "outbox".inbox_run;
+    found_warnings jsonb;
+begin
+    perform "outbox".inbox_authorize(p_consumer);
+    -- Otherwise a crash of the server would look like a restore.
+    if current_setting('synchronous_commit') = 'off' then
+        perform set_config('synchronous_commit', 'local', true);
+    end if;
+    select r.* into own from "outbox".inbox_run r where r.consumer = p_consumer and r.run = p_run for update;
+    if not found then
+        raise exception using errcode = '22023', message = 'unknown run',
+            hint = 'call inbox_run_heartbeat first';
+    end if;
+    -- The row of a run that was silent for an hour may just have been pruned.
+    if given.sequence > coalesce(own.sequence, millis - 3600000) then
+        own.rewound_at := moment;
+    end if;
+    found_warnings := "outbox".inbox_run_report_warnings(
+        p_consumer, given.source,
+        case when given.source = 'inbox'
+             then "outbox".inbox_run_report_is_unfed(p_consumer, own.reports, own.started_at) end,
+        "outbox".inbox_run_report_topics(p_consumer, given.source, given.patterns, given.handled),
+        own.rewound_at > moment - interval '1 hour');
+    update "outbox".inbox_run r
+       set report = given.report, source = given.source, warnings = found_warnings::text,
+           reports = r.reports + 1, sequence = greatest(r.sequence + 1, millis), rewound_at = own.rewound_at,
+           applied = given.applied,
+           applied_per_second = (given.applied - r.applied) * 1000 / greatest(millis - r.sequence, 1),
+           swept_to = "outbox".inbox_sweep_traces(p_consumer, r.swept_to)
+     where r.consumer = p_consumer and r.run = p_run
+    returning r.sequence into own.sequence;
+    return jsonb_build_object(
+        'paused', exists (select from "outbox".inbox_pause p where p.consumer = p_consumer),
+        'sequence', own.sequence, 'warnings', jsonb_path_query_array(found_warnings, '$.*'));
+end
+$$;
+
+-- Returns the text to store, and what the other steps need. `patterns` are the topics for LIKE.
+create or replace function "outbox".inbox_run_report_parse(
+    p_report text, out report text, out source text, out sequence bigint, out applied float8,
+    out patterns text[], out handled text[]
+)
+language plpgsql volatile
+as $$
+declare
+    bytes_max constant integer := 32768;
+    doc jsonb;
+begin
+    -- jsonb rejects NUL, and each character that the database's encoding lacks.
+    doc := regexp_replace(p_report, E'\\\\u[0-9a-fA-F]{4}', E'\\\\u003f', 'g');
+    source := left(doc ->> 'source', 16);
+    sequence := doc ->> 'sequence';
+    -- Kafka's clients take a name that starts with ^ for a regular expression.
+    patterns := array(
+        select case when starts_with(t, '^') then '%' else replace(translate(t, E'*\\', '%'), '_', E'\\_') end
+          from jsonb_array_elements_text(nullif(doc -> 'topics', 'null')) t);
+    select coalesce(sum((t.one ->> 'applied')::bigint), 0),
+           array_agg(distinct t.one ->> 'topic') filter (where t.one ->> 'topic' ~ '^[A-Za-z0-9._-]{1,249}$')
+      into applied, handled
+      from (select jsonb_array_elements(nullif(doc -> 'types', 'null')) limit 100) t (one);
+    report := case when octet_length(p_report) <= bytes_max then p_report
+                   when octet_length((doc - 'types')::text) <= bytes_max then (doc - 'types')::text end;
+exception when data_exception then
+    source := null;
+end
+$$;
+
+-- Whether no destination delivers to a consumer's queue. This store's destinations are declared
+-- here, and another store's leave a fence. A relay that starts with the consumer gets time for either.
+create or replace function "outbox".inbox_run_report_is_unfed(
+    p_consumer text, p_earlier_reports bigint, p_started_at timestamptz
+) returns boolean
+language plpgsql volatile
+as $$
+declare
+    -- Null without any destination.
+    is_declared boolean;
+    own_history text;
+begin
+    if to_regclass('"outbox"._migrations') is not null then
+        select bool_or(split_part(d.config ->> 'broker', '?', 1) = 'inbox:' || p_consumer)
+          into is_declared from "outbox".destination d;
+        select i.history into own_history from "outbox".identity i;
+    end if;
+    return is_declared is not true
+       and (p_started_at < clock_timestamp() - interval '1 minute'
+            or is_declared is not null and p_earlier_reports >= 2)
+       and not exists (select from "outbox".inbox_fence f
+                        where f.consumer = p_consumer and f.incarnation is distinct from own_history);
+end
+$$;
+
+-- Keeps inbox_topic. Lists up to 10 topics that the consumer handles without a broker, or did in the
+-- last week, and that its source lacks.
+create or replace function "outbox".inbox_run_report_topics(
+    p_consumer text, p_source text, p_patterns text[], p_handled text[]
+) returns text
+language plpgsql volatile
+as $$
+begin
+    if p_source = 'inbox' then
+        insert into "outbox".inbox_topic
+        select p_consumer, h, now() from unnest(p_handled) h
+         where not exists (select from "outbox".inbox_topic t
+                            where t.consumer = p_consumer and t.topic = h and t.seen_at > now() - interval '1 hour')
+         order by h
+            on conflict on constraint inbox_topic_pkey do update set seen_at = excluded.seen_at;
+    elsif p_source = 'kafka' then
+        delete from "outbox".inbox_topic where ctid = any (array(
+            select t.ctid from "outbox".inbox_topic t
+             where t.consumer = p_consumer and (t.topic like any (p_patterns) or t.seen_at < now() - interval '7 days')
+               for update skip locked));
+        p_handled := array(select t.topic from "outbox".inbox_topic t where t.consumer = p_consumer);
+    else
+        return null;
+    end if;
+    return nullif(array_to_string(array(
+        select h from unnest(p_handled) h where p_patterns <> '{}' and not h like any (p_patterns)
+         order by h collate "C" limit 10), ', '), '');
+end
+$$;
+
+-- Returns an object with the text of each warning under its cause. The texts are ASCII.
+create or replace function "outbox".inbox_run_report_warnings(
+    p_consumer text, p_source text, p_is_unfed boolean, p_topics text, p_is_rewound boolean
+) returns jsonb
+language sql stable
+as $$
+    select coalesce(jsonb_object_agg(w.cause, format('consumer "%s" %s', n.shown, w.text)), '{}')
+      from regexp_replace(p_consumer, '[^A-Za-z0-9._-]', '?', 'g') n (shown), lateral (values
+           ('unfed', p_is_unfed, format(
+               'gets no messages: it reads no broker, and no destination feeds it. Hint: run `outbox init '
+               '--consumer %s`, and restart the relay', case when n.shown ~ '[?]' then 'NAME' else n.shown end)),
+           ('unlisted_topic', p_source = 'inbox' and p_topics is not null, format(
+               'handles topics that its source lacks, and would not get them from Kafka: %s. Hint: add them '
+               'to its source, or remove them from its destination''s topics', p_topics)),
+           ('dropped_topic', p_source = 'kafka' and p_topics is not null, format(
+               'no longer gets topics that it handled before it moved to Kafka: %s. Hint: add them to its '
+               'source. If it does not need them, delete its rows in the table inbox_topic', p_topics)),
+           ('rewound', p_is_rewound,
+               'went back in time: its database has lost commits, as after a restore or a failover. Hint: run '
+               '`outbox reconcile --inbox URL --resend`')) w (cause, applies, text)
+     where w.applies
 $$;
 
 -- File: 16_inbox_sweep.sql
@@ -8226,6 +8866,7 @@ begin
         update "outbox".audit a set detail = null where a.detail is not null and a.at >= failed_since;
 
         perform "outbox".erase_inbox_rows(inbox.consumers, inbox.ids, inbox.letters);
+        perform "outbox".inbox_erase_traces();
         perform "outbox".erase_leftovers();
         if messages.seqs <> '{}' then
             unsent := "outbox".erase_messages(messages.seqs);
@@ -8670,7 +9311,24 @@ begin
         'inbox_record(text, text, uuid, integer, boolean)',
         'inbox_claim_recorded(text, text, integer, bigint)',
         'inbox_peek(text, text, integer, boolean)',
-        'inbox_draining(text, text)']) f;
+        'inbox_draining(text, text)',
+        'inbox_record_failure(text, uuid, text, text)',
+        'inbox_run_report(text, uuid, text)']) f;
+    perform "outbox".grant_if(r, g)
+       from unnest(array['outbox_operator', 'outbox_reader', 'outbox_relay']) r, unnest(array[
+        'select on "outbox".inbox_run, "outbox".landmark',
+        'execute on function "outbox".inbox_consumers()',
+        'execute on function "outbox".inbox_landmark(text, uuid, timestamptz)']) g;
+    perform "outbox".grant_if('outbox_relay', 'insert, update, delete on "outbox".landmark');
+    perform "outbox".grant_if(r, 'execute on function "outbox".inbox_messages(text, text, uuid[], bigint, bigint)')
+       from unnest(array['outbox_operator', 'outbox_reader']) r;
+    perform "outbox".grant_if('outbox_operator', 'execute on function "outbox".' || f)
+       from unnest(array[
+        'inbox_retry_now(text, uuid[])',
+        'inbox_discard(text, uuid[])',
+        'inbox_set_paused(text, boolean)',
+        'inbox_rerun(text, text, bigint[], bytea[], bytea[], bytea[])',
+        'inbox_erase_traces()']) f;
     perform "outbox".give_rights();
 end
 $$;
@@ -8765,7 +9423,7 @@ insert into "outbox"._additive_migrations (version, description, success, checks
 values (29, 'changes', true, decode('91b6d49250da17e98b1b4b291bec02661d28c18165eb0fe064ad87648369a22cd20212d46d321a4380785c583e692218', 'hex'), 0);
 
 insert into "outbox"._additive_migrations (version, description, success, checksum, execution_time)
-values (30, 'changes', true, decode('50d532617ab7a1eacc92f7eb21af0b845b949c101d152b15e1f23c1501b4ca0c1c13fba920cc87aaca1ebb140443a98e', 'hex'), 0);
+values (30, 'changes', true, decode('5404a71aaa4f873573de0db4ab6e3c007c5d780c6cefcdbf33894206e05ff13b79ae5a31409da267bc4b94e273199245', 'hex'), 0);
 $outbox_step$),
 (1, $outbox_step$
 -- The outbox is a log; destinations are cursors over it; exceptions are rows.
@@ -19882,6 +20540,15 @@ create table if not exists "outbox".inbox_run (
     silent_at  timestamptz not null,
     stopped    boolean     not null,
     crashed_at timestamptz,
+    report     text,
+    source     text,
+    warnings   text,
+    reports    bigint      not null default 0,
+    sequence   bigint,
+    rewound_at timestamptz,
+    applied    float8,
+    applied_per_second float8,
+    swept_to   uuid,
     constraint inbox_run_pkey primary key (consumer, run)
 ) with (fillfactor = 50);
 
@@ -19891,6 +20558,33 @@ create table if not exists "outbox".inbox_suspect (
     suspect_limit integer     not null,
     suspected_at  timestamptz not null default clock_timestamp(),
     constraint inbox_suspect_pkey primary key (consumer, message_id)
+);
+
+create table if not exists "outbox".inbox_failure (
+    consumer   text        collate "C" not null,
+    message_id uuid        not null,
+    event_type text,
+    trace      text,
+    error_hash integer     not null,
+    failed_at  timestamptz not null,
+    constraint inbox_failure_pkey primary key (consumer, message_id)
+);
+
+create table if not exists "outbox".inbox_pause (
+    consumer  text        collate "C" not null constraint inbox_pause_pkey primary key,
+    paused_at timestamptz not null default clock_timestamp()
+);
+
+create table if not exists "outbox".inbox_topic (
+    consumer text        collate "C" not null,
+    topic    text        collate "C" not null,
+    seen_at  timestamptz not null,
+    constraint inbox_topic_pkey primary key (consumer, topic)
+);
+
+create table "outbox".landmark (
+    consumer text collate "C" not null constraint landmark_pkey primary key,
+    state    text not null
 );
 -- Generated by `cargo xtask schema` from migrations/schema/postgres.
 
@@ -20079,6 +20773,21 @@ as $$
         or s.is_called and u.lo <= s.last_value
            and not int8range(u.lo, u.hi) <@ (select "outbox".partitioned_seqs())
      order by u.lo
+$$;
+
+create or replace function "outbox".audit_letters(action text, consumer text, letters bigint) returns void
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    if (action ~ '^(redrive|edit_letters|forget|(retry|discard|pause|resume|rerun)(_consumer)?)$'
+        and letters >= 0) is not true
+    then
+        perform "outbox".refuse('action must be redrive, edit_letters or forget, or another repair at a consumer, '
+                                'and letters must not be negative');
+    end if;
+    perform "outbox".note_decision(action, left(consumer, 256), letters);
+end
 $$;
 
 create or replace function "outbox".captures()
@@ -20525,6 +21234,94 @@ as $$
 $$;
 revoke all on function "outbox".inbox_held_lane(p_lanes bytea, p_n integer) from public;
 
+create or replace function "outbox".inbox_record_failure(
+    p_consumer text, p_message_id uuid, p_event_type text, p_trace text
+) returns void
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+set lock_timeout = '1s'
+as $$
+declare
+    trace_bytes_max constant integer := 8192;
+begin
+    perform "outbox".inbox_authorize(p_consumer);
+    p_trace := left(p_trace, trace_bytes_max);
+    while octet_length(p_trace) > trace_bytes_max loop
+        p_trace := left(p_trace, (trace_bytes_max - octet_length(p_trace) - 3) / 4);
+    end loop;
+    begin
+        insert into "outbox".inbox_failure
+        select p_consumer, p_message_id, nullif(left(p_event_type, 1024), ''), nullif(p_trace, ''),
+               hashtext(e.error), clock_timestamp()
+          from coalesce(
+               (select d.error from "outbox".inbox_deferred d
+                 where d.consumer = p_consumer and d.message_id between p_message_id and p_message_id
+                 order by d.message_id limit 1),
+               (select x.error from "outbox".inbox_dead x
+                 where x.id = (select n.id from "outbox".inbox_last_letter(p_consumer, p_message_id) n))) e (error)
+         where e.error is not null
+            on conflict on constraint inbox_failure_pkey do update
+           set event_type = excluded.event_type, trace = excluded.trace,
+               error_hash = excluded.error_hash, failed_at = excluded.failed_at;
+    exception when others then
+        raise warning 'the stack trace of message % was not stored: %', p_message_id, sqlerrm;
+    end;
+end
+$$;
+revoke all on function "outbox".inbox_record_failure(p_consumer text, p_message_id uuid, p_event_type text, p_trace text) from public;
+
+create or replace function "outbox".inbox_last_letter(p_consumer text, p_id uuid) returns table (id bigint)
+language sql stable
+as $$
+    select max(n.id) from (select x.id from "outbox".inbox_dead x
+                            where x.consumer = p_consumer and x.message_id between p_id and p_id
+                            order by x.message_id offset 0) n
+$$;
+revoke all on function "outbox".inbox_last_letter(p_consumer text, p_id uuid) from public;
+
+create or replace function "outbox".inbox_sweep_traces(p_consumer text, p_from uuid) returns uuid
+language plpgsql volatile
+as $$
+declare
+    rows_max constant integer := 1000;
+    ids constant uuid[] := array(
+        select f.message_id from "outbox".inbox_failure f
+         where f.consumer = p_consumer
+           and f.message_id >= coalesce(p_from, '00000000-0000-0000-0000-000000000000')
+         order by f.message_id limit rows_max);
+begin
+    delete from "outbox".inbox_failure where ctid = any (array(
+        select (select f.ctid from "outbox".inbox_failure f
+                 where f.consumer = p_consumer and f.message_id = m.id for update skip locked)
+          from unnest(ids) m (id)
+         where (select q.lane from "outbox".inbox_queued(p_consumer, m.id) q) is null
+           and (select b.id from "outbox".inbox_blocker(p_consumer, m.id) b) is null));
+    return ids[rows_max];
+end
+$$;
+revoke all on function "outbox".inbox_sweep_traces(p_consumer text, p_from uuid) from public;
+
+create or replace function "outbox".inbox_erase_traces() returns void
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_nestloop = off
+set jit = off
+as $$
+begin
+    delete from "outbox".inbox_failure f
+     where not exists (select from "outbox".inbox_deferred d
+                        where (d.consumer, d.message_id) = (f.consumer, f.message_id))
+       and not exists (select from "outbox".inbox_dead x
+                        where (x.consumer, x.message_id) = (f.consumer, f.message_id));
+end
+$$;
+revoke all on function "outbox".inbox_erase_traces() from public;
+
 create or replace function "outbox".inbox_run_heartbeat(
     p_consumer text, p_instance text, p_run uuid, p_event text, p_lost bigint, p_interval_ms bigint
 ) returns boolean
@@ -20904,6 +21701,184 @@ begin
     end if;
 end
 $$;
+
+create or replace function "outbox".inbox_messages(
+    p_consumer text, p_kind text, p_ids uuid[], p_after bigint, p_limit bigint
+) returns table (message_id uuid, state text, letter bigint, topic text, event_type text, store text,
+                 key bytea, attempts bigint, error text, trace text, enqueued_at timestamptz,
+                 failed_at timestamptz, next_attempt_at timestamptz, applied_at timestamptz, behind bigint,
+                 blocked_by uuid, holds_key boolean)
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+as $$
+declare
+    -- The only ids in a report are those of running messages.
+    reports constant text := (
+        select string_agg(replace(r.report, '-', ''), '') from "outbox".inbox_run r
+         where p_kind = 'ids' and r.consumer = p_consumer and not r.stopped and r.crashed_at is null
+           and r.silent_at > clock_timestamp());
+begin
+    return query
+    select c.id, s.state, x.id, e.topic,
+           case when s.state <> 'done' then coalesce(f.event_type, nullif(e.headers ->> 'ce_type', ''), e.topic) end,
+           e.headers ->> 'outbox-store', coalesce(x.key, d.key),
+           coalesce(x.attempts, d.attempts + d.crashes, 0)::bigint, coalesce(x.error, d.error),
+           case when p_kind = 'ids' then f.trace end, d.created_at, coalesce(x.dead_at, f.failed_at),
+           case when s.state in ('retrying', 'postponed') then d.due_at end,
+           case when s.state = 'done' then (select i.accepted_at from "outbox".inbox_applied(p_consumer, c.id) i) end,
+           case when s.state not in ('retrying', 'postponed', 'dead') or (l.tail > d.position) is not true then 0
+                when l.tail - d.position > 100 then l.tail - d.position
+                else (select count(*) from "outbox".inbox_rows(p_consumer, d.lane, d.position + 1, 100)) end,
+           case when s.state = 'blocked' then h.message_id end, (d.blocked or d.key is not null) is true
+      from "outbox".inbox_messages_choose(p_consumer, p_kind, p_ids, p_after, p_limit) c
+      left join lateral (select n.* from "outbox".inbox_dead n where n.id = c.letter limit 1) x on true
+      left join lateral (select q.* from "outbox".inbox_deferred q
+                          where q.consumer = p_consumer and q.message_id between c.id and c.id
+                            and q.blocked = (c.letter is not null)
+                          order by q.message_id limit 1) d on true
+      left join lateral (select n.* from "outbox".inbox_lane n
+                          where n.consumer = p_consumer and n.lane = d.lane limit 1) l on true
+      left join lateral "outbox".inbox_rows(p_consumer, d.lane, l.head, 1) h on true
+      left join lateral (select n.* from "outbox".inbox_failure n
+                          where n.consumer = p_consumer and n.message_id = c.id
+                            and n.error_hash = hashtext(coalesce(x.error, d.error)) limit 1) f on true,
+           lateral (select coalesce(x.topic, j.doc ->> 'topic'), coalesce(x.headers, j.doc -> 'headers')
+                      from (select "outbox".inbox_messages_envelope(nullif(d.envelope, '')) offset 0) j (doc)
+                   ) e (topic, headers),
+           lateral (select case
+               when c.letter is not null then 'dead'
+               when d.lane is null and (p_kind <> 'ids'
+                    or exists (select from "outbox".inbox_applied(p_consumer, c.id))
+                    or (select true from "outbox".inbox_final n where n.consumer = p_consumer and n.message_id = c.id limit 1))
+               then 'done'
+               when h.position < d.position and (h.blocked or h.due_at is not null) then 'blocked'
+               when d.due_at is not null
+               then case when l.trouble in ('postponed', 'unavailable') then 'postponed' else 'retrying' end
+               when strpos(reports, replace(c.id::text, '-', '')) > 0 then 'running'
+               when d.lane is not null then 'waiting' end offset 0) s (state)
+     where s.state is not null and (p_kind <> 'failing' or s.state in ('retrying', 'postponed', 'dead'));
+end
+$$;
+revoke all on function "outbox".inbox_messages(p_consumer text, p_kind text, p_ids uuid[], p_after bigint, p_limit bigint) from public;
+
+create or replace function "outbox".inbox_messages_choose(
+    p_consumer text, p_kind text, p_ids uuid[], p_after bigint, p_limit bigint
+) returns table (id uuid, letter bigint)
+language sql stable
+as $$
+    select h.message_id, null::bigint
+      from (values ('{exhausting,retrying}'::text[]), ('{unavailable,postponed}')) s (troubles), lateral (
+           select l.* from unnest(s.troubles) t, lateral (
+                  select l.lane, l.head from "outbox".inbox_lane l
+                   where l.consumer = p_consumer and l.trouble = t order by l.trouble_since offset 0) l
+            limit p_limit) l,
+           lateral "outbox".inbox_rows(p_consumer, l.lane, l.head, 1) h
+     where p_kind = 'failing'
+    union all
+    (select x.message_id, x.id from "outbox".inbox_dead x
+      where p_kind = 'failing' and x.consumer = p_consumer
+        and (select i.accepted_at from "outbox".inbox_applied(p_consumer, x.message_id) i) is null
+      order by x.message_id desc limit p_limit)
+    union all
+    (select d.message_id, null from "outbox".inbox_deferred d
+      where p_kind = 'queued' and d.consumer = p_consumer and d.message_id > p_ids[1] and not d.blocked
+      order by d.message_id limit p_limit)
+    union all
+    (select x.message_id, x.id from "outbox".inbox_dead x
+      where p_kind = 'dead' and x.consumer = p_consumer and x.id > p_after
+        and (select i.accepted_at from "outbox".inbox_applied(p_consumer, x.message_id) i) is null
+      order by x.id limit p_limit)
+    union all
+    select m.id, (select n.id from "outbox".inbox_last_letter(p_consumer, m.id) n
+                   where not exists (select from "outbox".inbox_applied(p_consumer, m.id))
+                     and not exists (select from "outbox".inbox_queued(p_consumer, m.id) q where not q.blocked))
+      from (select distinct unnest(p_ids)) m (id) where p_kind = 'ids'
+$$;
+revoke all on function "outbox".inbox_messages_choose(p_consumer text, p_kind text, p_ids uuid[], p_after bigint, p_limit bigint) from public;
+
+create or replace function "outbox".inbox_messages_envelope(p_envelope bytea) returns jsonb
+language plpgsql stable strict
+as $$
+begin
+    return replace(convert_from(p_envelope, 'UTF8'), E'\\u0000', E'\\u003f');
+exception when data_exception or program_limit_exceeded then
+    return null;
+end
+$$;
+revoke all on function "outbox".inbox_messages_envelope(p_envelope bytea) from public;
+
+create or replace function "outbox".inbox_consumers()
+returns table (consumer text, dead bigint, paused_at timestamptz, failing_since timestamptz)
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+set row_security = off
+as $$
+begin
+    return query
+    with recursive lettered (name) as (
+        (select x.consumer from "outbox".inbox_dead x order by x.consumer limit 1)
+        union all
+        select (select x.consumer from "outbox".inbox_dead x where x.consumer > n.name order by x.consumer limit 1)
+          from lettered n where n.name is not null)
+    select c.name,
+           (select count(*) from (
+                select from "outbox".inbox_dead x
+                 where x.consumer = c.name
+                   and (select i.accepted_at from "outbox".inbox_applied(c.name, x.message_id) i) is null
+                 order by x.message_id limit 10000) counted),
+           (select p.paused_at from "outbox".inbox_pause p where p.consumer = c.name),
+           (select min(l.since) from "outbox".inbox_sample(c.name, 'infinity', 1) l
+             where l.trouble in ('retrying', 'exhausting'))
+      from ((select n.name from lettered n where n.name is not null limit 10000)
+            union
+            (select distinct p.consumer from "outbox".inbox_process p limit 10000)
+            union
+            select p.consumer from "outbox".inbox_pause p) c (name);
+end
+$$;
+revoke all on function "outbox".inbox_consumers() from public;
+
+create or replace function "outbox".inbox_landmark(
+    p_consumer text, p_known uuid, p_known_at timestamptz,
+    out is_lost boolean, out message_id uuid, out accepted_at timestamptz
+)
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+as $$
+begin
+    is_lost := (p_known is not null
+        and p_known_at > coalesce((select p.up_to from "outbox".inbox_pruned p where p.consumer = p_consumer), '-infinity')
+        and not exists (select from "outbox".inbox_applied(p_consumer, p_known))
+        and not exists (select from "outbox".inbox_queued(p_consumer, p_known))
+        and not exists (select from "outbox".inbox_blocker(p_consumer, p_known))
+        and not exists (select from "outbox".inbox_final f where f.consumer = p_consumer and f.message_id = p_known)) is true;
+    if exists (select from pg_index x
+                where x.indexrelid = to_regclass('"outbox".inbox_accepted_idx') and x.indisvalid)
+    then
+        select i.message_id, i.accepted_at into message_id, accepted_at from "outbox".inbox i
+         where i.consumer = p_consumer order by i.accepted_at desc limit 1;
+    else
+        select i.message_id, i.accepted_at into message_id, accepted_at from "outbox".inbox i
+         where i.consumer = p_consumer order by i.message_id desc limit 1;
+    end if;
+end
+$$;
+revoke all on function "outbox".inbox_landmark(p_consumer text, p_known uuid, p_known_at timestamptz, out is_lost boolean, out message_id uuid, out accepted_at timestamptz) from public;
 
 create or replace function "outbox".inbox_peek(
     p_consumer text, p_references text, p_attempts integer, p_recorded boolean
@@ -21534,7 +22509,7 @@ begin
     if finished <> '{}' then
         perform "outbox".inbox_review(p_consumer, finished, p_lane_rows is null);
     end if;
-    if p_max_rows > 0 then
+    if p_max_rows > 0 and not exists (select from "outbox".inbox_pause p where p.consumer = p_consumer) then
         select t.tids, t.lanes into tids, taken
           from "outbox".inbox_take_lanes(p_consumer, registered, p_run, held, scan_from,
                                          least(p_max_rows, 4096), p_lane_rows) t;
@@ -21558,6 +22533,28 @@ begin
 end
 $$;
 revoke all on function "outbox".inbox_fetch_lease(p_consumer text, p_run uuid, p_held text, p_max_rows integer, p_lane_rows integer) from public;
+
+create or replace function "outbox".inbox_due(p_consumer text)
+returns table (reference text, attempts integer, alone boolean, "partition" integer, "offset" bigint,
+               key bytea, payload bytea, envelope bytea)
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+as $$
+declare
+    taken constant record := "outbox".inbox_take(p_consumer, "outbox".inbox_authorize(p_consumer), null, '{}',
+                                                 "outbox".inbox_ready_from(p_consumer), 256);
+begin
+    if taken.lanes <> '{}' and not exists (select from "outbox".inbox_pause p where p.consumer = p_consumer) then
+        perform "outbox".inbox_review(p_consumer, taken.lanes, true), "outbox".inbox_limit_idle();
+        return query select * from "outbox".inbox_jobs(taken.tids);
+    end if;
+end
+$$;
 
 create or replace function "outbox".inbox_take_lanes(
     p_consumer text, p_registered boolean, p_run uuid, p_held uuid[], p_from timestamptz, p_rows integer,
@@ -21960,6 +22957,143 @@ begin
 end
 $$;
 
+create or replace function "outbox".inbox_set_paused(p_consumer text, p_paused boolean) returns boolean
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set lock_timeout = '10s'
+as $$
+begin
+    if (octet_length(p_consumer) between 1 and 63 and p_paused is not null) is not true then
+        raise exception using errcode = '22023', message = 'invalid consumer or state',
+            hint = 'pass a name of 1 to 63 bytes, and true or false';
+    elsif p_paused then
+        insert into "outbox".inbox_pause values (p_consumer) on conflict do nothing;
+    else
+        delete from "outbox".inbox_pause p where p.consumer = p_consumer;
+    end if;
+    return found;
+end
+$$;
+revoke all on function "outbox".inbox_set_paused(p_consumer text, p_paused boolean) from public;
+
+create or replace function "outbox".inbox_retry_now(p_consumer text, p_ids uuid[]) returns setof uuid
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+as $$
+begin
+    return query
+        update "outbox".inbox_deferred d set due_at = least(d.due_at, case when not d.alone then now() end)
+         where d.ctid = any (array(select r.tid from "outbox".inbox_lock_queued(p_consumer, p_ids) r))
+           and d.due_at is not null
+        returning d.message_id;
+end
+$$;
+revoke all on function "outbox".inbox_retry_now(p_consumer text, p_ids uuid[]) from public;
+
+create or replace function "outbox".inbox_discard(p_consumer text, p_ids uuid[]) returns setof uuid
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+set lock_timeout = '10s'
+as $$
+declare
+    tids constant tid[] := array(select r.tid from "outbox".inbox_lock_queued(p_consumer, p_ids) r);
+    ids uuid[];
+    lanes uuid[];
+begin
+    -- inbox_final keeps a duplicate from being applied, and reconciliation from resending the message.
+    with dropped as (
+        delete from "outbox".inbox_deferred d where d.ctid = any (tids) returning d.message_id, d.copy, d.lane),
+    final as (
+        insert into "outbox".inbox_final select p_consumer, d.message_id, d.copy from dropped d
+            on conflict do nothing)
+    select array_agg(d.message_id), array_agg(d.lane) into ids, lanes from dropped d;
+    perform "outbox".inbox_release(p_consumer, null, lanes);
+    return query select unnest(ids);
+end
+$$;
+revoke all on function "outbox".inbox_discard(p_consumer text, p_ids uuid[]) from public;
+
+create or replace function "outbox".inbox_lock_queued(p_consumer text, p_ids uuid[]) returns table (tid tid)
+language plpgsql volatile
+as $$
+begin
+    perform "outbox".inbox_limit_idle();
+    return query
+        select r.ctid from unnest(p_ids) m (id), lateral (
+               select d.ctid from "outbox".inbox_deferred d
+                where d.consumer = p_consumer and d.message_id between m.id and m.id and not d.blocked
+                order by d.message_id limit 1 for update skip locked) r;
+end
+$$;
+revoke all on function "outbox".inbox_lock_queued(p_consumer text, p_ids uuid[]) from public;
+
+create or replace function "outbox".inbox_rerun(
+    p_consumer text, p_references text, p_offsets bigint[], p_keys bytea[], p_payloads bytea[],
+    p_envelopes bytea[]
+) returns setof uuid
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+set lock_timeout = '10s'
+as $$
+declare
+    packed constant bytea := decode(p_references, 'hex');
+    ids constant uuid[] := "outbox".inbox_reference_ids(packed);
+    chosen integer[] := '{}';
+    applied tid;
+begin
+    if (cardinality(ids) = all (array[cardinality(p_offsets), cardinality(p_keys), cardinality(p_payloads),
+                                      cardinality(p_envelopes)])) is not true
+    then
+        raise exception using errcode = '22023', message = 'invalid batch',
+            hint = 'pass 96 hex digits and one element of each array for each message';
+    elsif not (exists (select from "outbox".inbox_process p where p.consumer = p_consumer)
+               or exists (select from "outbox".inbox_fence f where f.consumer = p_consumer))
+    then
+        raise exception using errcode = '22023',
+            message = 'this consumer reads no queue. Hint: run it with a client package''s consumer first';
+    end if;
+    perform "outbox".inbox_limit_idle();
+    for n in 1..cardinality(ids) loop
+        -- The inbox's trigger takes every delete for pruning. This time leaves no cutoff.
+        update "outbox".inbox set accepted_at = '-infinity' where ctid = (
+            select i.ctid from "outbox".inbox i
+             where i.consumer = p_consumer and i.message_id between ids[n] and ids[n]
+             order by i.message_id limit 1)
+        returning ctid into applied;
+        continue when not found;
+        delete from "outbox".inbox i where i.ctid = applied;
+        -- This copy may have been dead-lettered before another one was applied.
+        delete from "outbox".inbox_final f
+         where f.consumer = p_consumer and f.message_id = ids[n] and f.copy = "outbox".inbox_reference_copy(packed, n);
+        chosen := chosen || n;
+        return next ids[n];
+    end loop;
+    delete from "outbox".inbox_pruned p where p.consumer = p_consumer and p.up_to = '-infinity';
+    perform "outbox".inbox_add(
+                p_consumer, string_agg(substr(packed, m.n::integer * 48 - 47, 48), ''), null, array_agg(m.off),
+                array_agg(m.key), array_agg(m.payload), array_agg(m.envelope),
+                array_agg((extract(epoch from now()) * 1000)::bigint), null)
+       from unnest(p_offsets, p_keys, p_payloads, p_envelopes) with ordinality m (off, key, payload, envelope, n)
+      where m.n = any (chosen) having count(*) > 0;
+end
+$$;
+revoke all on function "outbox".inbox_rerun(p_consumer text, p_references text, p_offsets bigint[], p_keys bytea[], p_payloads bytea[], p_envelopes bytea[]) from public;
+
 create or replace function "outbox".report_consumer(consumer text, waits_since timestamptz default null,
     waiting bigint default null, instance text default '') returns void
 language plpgsql volatile security definer
@@ -22043,15 +23177,12 @@ set row_security = off
 set jit = off
 as $$
     with queue (is_small) as (
-        select pg_stat_get_live_tuples(t) + pg_stat_get_dead_tuples(t) < 100000
-          from cast('"outbox".inbox_deferred' as regclass) t)
+        select case when "outbox".inbox_is_clean()
+                    then not exists (select from "outbox".inbox_deferred offset 5000) else false end)
     select f.consumer, sum(f.dead)::bigint, sum(f.deferred)::bigint,
            extract(epoch from now() - min(f.since))::bigint
-      from (select d.consumer collate "C", count(*), 0, null::timestamptz
-              from "outbox".inbox_dead d
-             where not exists (select from "outbox".inbox i
-                                where (i.consumer, i.message_id) = (d.consumer, d.message_id))
-             group by d.consumer
+      from (select c.consumer collate "C", c.dead, 0, null::timestamptz
+              from "outbox".inbox_consumers() c where c.dead > 0
             union all
             select w.consumer, 0, count(*), min(w.created_at)
               from "outbox".inbox_deferred w
@@ -22324,6 +23455,164 @@ end
 $$;
 revoke all on function "outbox".inbox_requeue_update_lane(p_consumer text, p_lane uuid, p_position bigint, p_is_first boolean, p_trouble text, p_since timestamptz) from public;
 
+create or replace function "outbox".inbox_run_report(p_consumer text, p_run uuid, p_report text) returns text
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+as $$
+declare
+    moment constant timestamptz := clock_timestamp();
+    -- A sequence is the time of its report.
+    millis constant bigint := extract(epoch from moment) * 1000;
+    given constant record := "outbox".inbox_run_report_parse(p_report);
+    own "outbox".inbox_run;
+    found_warnings jsonb;
+begin
+    perform "outbox".inbox_authorize(p_consumer);
+    -- Otherwise a crash of the server would look like a restore.
+    if current_setting('synchronous_commit') = 'off' then
+        perform set_config('synchronous_commit', 'local', true);
+    end if;
+    select r.* into own from "outbox".inbox_run r where r.consumer = p_consumer and r.run = p_run for update;
+    if not found then
+        raise exception using errcode = '22023', message = 'unknown run',
+            hint = 'call inbox_run_heartbeat first';
+    end if;
+    -- The row of a run that was silent for an hour may just have been pruned.
+    if given.sequence > coalesce(own.sequence, millis - 3600000) then
+        own.rewound_at := moment;
+    end if;
+    found_warnings := "outbox".inbox_run_report_warnings(
+        p_consumer, given.source,
+        case when given.source = 'inbox'
+             then "outbox".inbox_run_report_is_unfed(p_consumer, own.reports, own.started_at) end,
+        "outbox".inbox_run_report_topics(p_consumer, given.source, given.patterns, given.handled),
+        own.rewound_at > moment - interval '1 hour');
+    update "outbox".inbox_run r
+       set report = given.report, source = given.source, warnings = found_warnings::text,
+           reports = r.reports + 1, sequence = greatest(r.sequence + 1, millis), rewound_at = own.rewound_at,
+           applied = given.applied,
+           applied_per_second = (given.applied - r.applied) * 1000 / greatest(millis - r.sequence, 1),
+           swept_to = "outbox".inbox_sweep_traces(p_consumer, r.swept_to)
+     where r.consumer = p_consumer and r.run = p_run
+    returning r.sequence into own.sequence;
+    return jsonb_build_object(
+        'paused', exists (select from "outbox".inbox_pause p where p.consumer = p_consumer),
+        'sequence', own.sequence, 'warnings', jsonb_path_query_array(found_warnings, '$.*'));
+end
+$$;
+revoke all on function "outbox".inbox_run_report(p_consumer text, p_run uuid, p_report text) from public;
+
+create or replace function "outbox".inbox_run_report_parse(
+    p_report text, out report text, out source text, out sequence bigint, out applied float8,
+    out patterns text[], out handled text[]
+)
+language plpgsql volatile
+as $$
+declare
+    bytes_max constant integer := 32768;
+    doc jsonb;
+begin
+    -- jsonb rejects NUL, and each character that the database's encoding lacks.
+    doc := regexp_replace(p_report, E'\\\\u[0-9a-fA-F]{4}', E'\\\\u003f', 'g');
+    source := left(doc ->> 'source', 16);
+    sequence := doc ->> 'sequence';
+    -- Kafka's clients take a name that starts with ^ for a regular expression.
+    patterns := array(
+        select case when starts_with(t, '^') then '%' else replace(translate(t, E'*\\', '%'), '_', E'\\_') end
+          from jsonb_array_elements_text(nullif(doc -> 'topics', 'null')) t);
+    select coalesce(sum((t.one ->> 'applied')::bigint), 0),
+           array_agg(distinct t.one ->> 'topic') filter (where t.one ->> 'topic' ~ '^[A-Za-z0-9._-]{1,249}$')
+      into applied, handled
+      from (select jsonb_array_elements(nullif(doc -> 'types', 'null')) limit 100) t (one);
+    report := case when octet_length(p_report) <= bytes_max then p_report
+                   when octet_length((doc - 'types')::text) <= bytes_max then (doc - 'types')::text end;
+exception when data_exception then
+    source := null;
+end
+$$;
+revoke all on function "outbox".inbox_run_report_parse(p_report text, out report text, out source text, out sequence bigint, out applied float8, out patterns text[], out handled text[]) from public;
+
+create or replace function "outbox".inbox_run_report_is_unfed(
+    p_consumer text, p_earlier_reports bigint, p_started_at timestamptz
+) returns boolean
+language plpgsql volatile
+as $$
+declare
+    -- Null without any destination.
+    is_declared boolean;
+    own_history text;
+begin
+    if to_regclass('"outbox"._migrations') is not null then
+        select bool_or(split_part(d.config ->> 'broker', '?', 1) = 'inbox:' || p_consumer)
+          into is_declared from "outbox".destination d;
+        select i.history into own_history from "outbox".identity i;
+    end if;
+    return is_declared is not true
+       and (p_started_at < clock_timestamp() - interval '1 minute'
+            or is_declared is not null and p_earlier_reports >= 2)
+       and not exists (select from "outbox".inbox_fence f
+                        where f.consumer = p_consumer and f.incarnation is distinct from own_history);
+end
+$$;
+revoke all on function "outbox".inbox_run_report_is_unfed(p_consumer text, p_earlier_reports bigint, p_started_at timestamptz) from public;
+
+create or replace function "outbox".inbox_run_report_topics(
+    p_consumer text, p_source text, p_patterns text[], p_handled text[]
+) returns text
+language plpgsql volatile
+as $$
+begin
+    if p_source = 'inbox' then
+        insert into "outbox".inbox_topic
+        select p_consumer, h, now() from unnest(p_handled) h
+         where not exists (select from "outbox".inbox_topic t
+                            where t.consumer = p_consumer and t.topic = h and t.seen_at > now() - interval '1 hour')
+         order by h
+            on conflict on constraint inbox_topic_pkey do update set seen_at = excluded.seen_at;
+    elsif p_source = 'kafka' then
+        delete from "outbox".inbox_topic where ctid = any (array(
+            select t.ctid from "outbox".inbox_topic t
+             where t.consumer = p_consumer and (t.topic like any (p_patterns) or t.seen_at < now() - interval '7 days')
+               for update skip locked));
+        p_handled := array(select t.topic from "outbox".inbox_topic t where t.consumer = p_consumer);
+    else
+        return null;
+    end if;
+    return nullif(array_to_string(array(
+        select h from unnest(p_handled) h where p_patterns <> '{}' and not h like any (p_patterns)
+         order by h collate "C" limit 10), ', '), '');
+end
+$$;
+revoke all on function "outbox".inbox_run_report_topics(p_consumer text, p_source text, p_patterns text[], p_handled text[]) from public;
+
+create or replace function "outbox".inbox_run_report_warnings(
+    p_consumer text, p_source text, p_is_unfed boolean, p_topics text, p_is_rewound boolean
+) returns jsonb
+language sql stable
+as $$
+    select coalesce(jsonb_object_agg(w.cause, format('consumer "%s" %s', n.shown, w.text)), '{}')
+      from regexp_replace(p_consumer, '[^A-Za-z0-9._-]', '?', 'g') n (shown), lateral (values
+           ('unfed', p_is_unfed, format(
+               'gets no messages: it reads no broker, and no destination feeds it. Hint: run `outbox init '
+               '--consumer %s`, and restart the relay', case when n.shown ~ '[?]' then 'NAME' else n.shown end)),
+           ('unlisted_topic', p_source = 'inbox' and p_topics is not null, format(
+               'handles topics that its source lacks, and would not get them from Kafka: %s. Hint: add them '
+               'to its source, or remove them from its destination''s topics', p_topics)),
+           ('dropped_topic', p_source = 'kafka' and p_topics is not null, format(
+               'no longer gets topics that it handled before it moved to Kafka: %s. Hint: add them to its '
+               'source. If it does not need them, delete its rows in the table inbox_topic', p_topics)),
+           ('rewound', p_is_rewound,
+               'went back in time: its database has lost commits, as after a restore or a failover. Hint: run '
+               '`outbox reconcile --inbox URL --resend`')) w (cause, applies, text)
+     where w.applies
+$$;
+revoke all on function "outbox".inbox_run_report_warnings(p_consumer text, p_source text, p_is_unfed boolean, p_topics text, p_is_rewound boolean) from public;
+
 create or replace function "outbox".inbox_sweep(p_consumer text, p_since timestamptz) returns void
 language plpgsql volatile
 as $$
@@ -22542,6 +23831,7 @@ begin
         update "outbox".audit a set detail = null where a.detail is not null and a.at >= failed_since;
 
         perform "outbox".erase_inbox_rows(inbox.consumers, inbox.ids, inbox.letters);
+        perform "outbox".inbox_erase_traces();
         perform "outbox".erase_leftovers();
         if messages.seqs <> '{}' then
             unsent := "outbox".erase_messages(messages.seqs);
@@ -22670,7 +23960,24 @@ begin
         'inbox_record(text, text, uuid, integer, boolean)',
         'inbox_claim_recorded(text, text, integer, bigint)',
         'inbox_peek(text, text, integer, boolean)',
-        'inbox_draining(text, text)']) f;
+        'inbox_draining(text, text)',
+        'inbox_record_failure(text, uuid, text, text)',
+        'inbox_run_report(text, uuid, text)']) f;
+    perform "outbox".grant_if(r, g)
+       from unnest(array['outbox_operator', 'outbox_reader', 'outbox_relay']) r, unnest(array[
+        'select on "outbox".inbox_run, "outbox".landmark',
+        'execute on function "outbox".inbox_consumers()',
+        'execute on function "outbox".inbox_landmark(text, uuid, timestamptz)']) g;
+    perform "outbox".grant_if('outbox_relay', 'insert, update, delete on "outbox".landmark');
+    perform "outbox".grant_if(r, 'execute on function "outbox".inbox_messages(text, text, uuid[], bigint, bigint)')
+       from unnest(array['outbox_operator', 'outbox_reader']) r;
+    perform "outbox".grant_if('outbox_operator', 'execute on function "outbox".' || f)
+       from unnest(array[
+        'inbox_retry_now(text, uuid[])',
+        'inbox_discard(text, uuid[])',
+        'inbox_set_paused(text, boolean)',
+        'inbox_rerun(text, text, bigint[], bytea[], bytea[], bytea[])',
+        'inbox_erase_traces()']) f;
     perform "outbox".own_all();
 end
 $$;
@@ -22702,7 +24009,7 @@ end
 $$;
 
 insert into "outbox"._additive_migrations (version, description, success, checksum, execution_time)
-values (30, 'changes', true, decode('50d532617ab7a1eacc92f7eb21af0b845b949c101d152b15e1f23c1501b4ca0c1c13fba920cc87aaca1ebb140443a98e', 'hex'), 0);
+values (30, 'changes', true, decode('5404a71aaa4f873573de0db4ab6e3c007c5d780c6cefcdbf33894206e05ff13b79ae5a31409da267bc4b94e273199245', 'hex'), 0);
 $outbox_step$)
     ) s(version, statements)
      where case installed when 0 then s.version = 0 else s.version > installed end order by s.version
