@@ -1,5 +1,6 @@
 //! A consumer's queue in its inbox, as operators see it.
 
+use chrono::{DateTime, Utc};
 use serde::Serialize;
 
 use crate::{ConsumerHealth, ConsumerStatus};
@@ -28,6 +29,21 @@ pub struct ConsumerQueue {
     pub has_destination: bool,
     /// Whether any process of the consumer has reported.
     pub has_reported: bool,
+    /// Messages whose keys have no failure.
+    #[serde(skip)]
+    pub runnable: u64,
+    /// Messages that wait for another attempt.
+    #[serde(skip)]
+    pub retrying: u64,
+    /// Messages that their handler has postponed for a given time.
+    #[serde(skip)]
+    pub postponed: u64,
+    /// Keys that wait behind a dead letter.
+    #[serde(skip)]
+    pub blocked_keys: u64,
+    /// When the oldest message was enqueued.
+    #[serde(skip)]
+    pub oldest_at: Option<DateTime<Utc>>,
 }
 
 impl ConsumerQueue {
@@ -69,6 +85,7 @@ impl ConsumerQueue {
             });
             let one = &mut health[at];
             one.never_started = queue.has_destination && queue.waiting > 0 && !queue.has_reported;
+            one.blocked_keys = one.blocked_keys.max(queue.blocked_keys);
             one.unavailable = queue.unavailable;
             one.unavailable_seconds = queue.unavailable_seconds;
             one.unavailable_reason = queue.unavailable_reason;

@@ -8,9 +8,9 @@ use chrono::{DateTime, Utc};
 use uuid::Uuid;
 
 use crate::{
-    ConsumerFailures, ConsumerHealth, ConsumerQueue, ConsumerStatus, DeadLetter, DeadLetterContent,
-    DeadLetterFilter, Erased, Erasure, InboxSelection, LetterEdit, QueuedLetter, Sighting,
-    Subjects,
+    AppendRecord, ConsumerFailures, ConsumerHealth, ConsumerMessage, ConsumerOverview,
+    ConsumerQueue, ConsumerStatus, DeadLetter, DeadLetterContent, DeadLetterFilter, Erased,
+    Erasure, InboxQuery, InboxSelection, LetterEdit, QueuedLetter, Sighting, Subjects,
 };
 
 /// What operator tools do to an [`Inbox`](crate::Inbox). Every method is safe to call while
@@ -84,8 +84,8 @@ pub trait InboxAdmin: Send + Sync {
         Ok(Vec::new())
     }
 
-    /// Returns the consumers that have dead letters or deferred messages, by name. The default
-    /// counts the first 10,000 dead letters.
+    /// Returns the consumers that have dead letters or deferred messages, by name. It counts up to
+    /// 10,000 dead letters of each, and the default as many in all.
     async fn failures(&self) -> Result<Vec<ConsumerFailures>, InboxAdminError> {
         let filter = DeadLetterFilter {
             limit: 10_000,
@@ -105,6 +105,11 @@ pub trait InboxAdmin: Send + Sync {
     ) -> Result<Vec<Uuid>, InboxAdminError> {
         let _ = (consumer, after, limit);
         Ok(Vec::new())
+    }
+
+    /// Like [`Admin::blockers`](crate::Admin::blockers), in this database.
+    async fn blockers(&self) -> Vec<crate::Blocker> {
+        Vec::new()
     }
 
     /// Returns the names of the consumers that have applied or dead-lettered a message, sorted.
@@ -194,6 +199,78 @@ pub trait InboxAdmin: Send + Sync {
         };
         Ok(Erasure::counted(erased, selection.subjects()))
     }
+
+    /// Returns every consumer that has a process, a destination, a pause or an unapplied message,
+    /// by name. It counts up to a bound for each.
+    async fn overview(&self) -> Result<Vec<ConsumerOverview>, InboxAdminError> {
+        Ok(Vec::new())
+    }
+
+    /// Returns the messages of `consumer` that `query` selects, without their payloads. The default
+    /// fails.
+    async fn messages(
+        &self,
+        consumer: &str,
+        query: InboxQuery<'_>,
+    ) -> Result<Vec<ConsumerMessage>, InboxAdminError> {
+        let _ = (consumer, query);
+        Err(no_queue("list a consumer's messages"))
+    }
+
+    /// Returns whether the inbox has lost `known`, which `consumer` had applied, and the message to
+    /// pass next time. Pruning and repairs lose none.
+    async fn landmark(
+        &self,
+        consumer: &str,
+        known: Option<&Sighting>,
+    ) -> Result<(bool, Option<Sighting>), InboxAdminError> {
+        let _ = (consumer, known);
+        Ok((false, None))
+    }
+
+    /// Makes the retrying and postponed messages among `ids` due now, and returns their ids. It
+    /// skips a message that a handler's transaction holds. The default fails.
+    async fn retry_now(&self, consumer: &str, ids: &[Uuid]) -> Result<Vec<Uuid>, InboxAdminError> {
+        let _ = (consumer, ids);
+        Err(no_queue("end a backoff"))
+    }
+
+    /// Deletes the queued messages among `ids`, lets their keys continue, and returns their ids.
+    /// They then count as [forgotten](Self::forgotten). It skips dead messages, and one that a
+    /// handler's transaction holds. The default fails.
+    async fn discard_queued(
+        &self,
+        consumer: &str,
+        ids: &[Uuid],
+    ) -> Result<Vec<Uuid>, InboxAdminError> {
+        let _ = (consumer, ids);
+        Err(no_queue("discard a message that is not dead"))
+    }
+
+    /// Pauses or resumes a consumer, and returns whether that changed anything. The default fails.
+    async fn set_paused(&self, consumer: &str, paused: bool) -> Result<bool, InboxAdminError> {
+        let _ = (consumer, paused);
+        Err(no_queue("pause or resume a consumer"))
+    }
+
+    /// Queues again those of `records` that `consumer` has applied, in order, and returns their ids.
+    /// Each leaves the inbox and joins the queue atomically, and does not expire. The default fails.
+    async fn rerun(
+        &self,
+        consumer: &str,
+        records: &[AppendRecord],
+    ) -> Result<Vec<Uuid>, InboxAdminError> {
+        let _ = (consumer, records);
+        Err(no_queue("run a message again"))
+    }
+}
+
+fn no_queue(action: &str) -> InboxAdminError {
+    let text = format!(
+        "this kind of inbox has no queue, so it cannot {action}. Hint: keep the consumer's inbox \
+         in PostgreSQL or MySQL"
+    );
+    InboxAdminError::Other(text.into())
 }
 
 /// Why an [`InboxAdmin`] operation failed. The text completes "failed to …".

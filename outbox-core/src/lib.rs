@@ -23,12 +23,15 @@
 //! - [`Source`] and [`Inbox`]: what the consumer reads, and how it applies once.
 //! - [`InboxContract`]: an inbox whose database keeps attempts and waiting messages.
 //! - [`InboxAdmin`]: the contract of an inbox, as the operator sees it.
+//! - [`MessageState`], [`ConsumerOverview`]: where a message is, and what a consumer is doing.
 //! - [`CommitLedger`] and [`Ledger`]: what was committed, and what has arrived where.
 //! - [`AlertSink`] and [`Clock`]: notifications and time.
 
 pub mod capture;
 #[doc(hidden)]
 pub mod census;
+#[doc(hidden)]
+pub mod inbox_rows;
 pub mod json;
 pub mod limits;
 pub mod store_rules;
@@ -36,9 +39,11 @@ pub mod store_rules;
 mod admin;
 mod alert;
 mod broker;
+mod broker_change;
 mod clock;
 mod consume;
 mod consumer_health;
+mod consumer_overview;
 mod consumer_queue;
 mod contract;
 mod conventions;
@@ -53,6 +58,8 @@ mod error;
 mod inbox_admin;
 mod inspect;
 mod ledger;
+mod lifecycle;
+mod lock;
 mod operate;
 mod prepared;
 mod rate;
@@ -69,6 +76,7 @@ mod visit;
 pub use admin::*;
 pub use alert::*;
 pub use broker::*;
+pub use broker_change::BrokerChange;
 pub use clock::{Clock, SystemClock};
 pub use commitsend_lite::{
     Dedup, Headers, InvalidMessage, InvalidSchedule, Message, OCCURRENCE_HEADER, RESERVED_HEADERS,
@@ -76,11 +84,12 @@ pub use commitsend_lite::{
 };
 pub use consume::*;
 pub use consumer_health::*;
+pub use consumer_overview::*;
 pub use consumer_queue::*;
 pub use contract::{
     ConsumerReady, Deferral, DeferralOutcome, DeferredMessage, EndedTransaction, InboxAccess,
-    InboxClaim, InboxCommitError, InboxContract, InboxFetch, InboxHeartbeat, InboxRuns,
-    InboxTicket, PoolUsage, SubscriptionTerms,
+    InboxClaim, InboxCommitError, InboxContract, InboxFailure, InboxFetch, InboxHeartbeat,
+    InboxRuns, InboxTicket, Isolation, PoolUsage, SubscriptionTerms,
 };
 pub use conventions::*;
 pub use dedup::{DedupAdmin, DedupHolder};
@@ -95,6 +104,8 @@ pub use error::{Class, Failure, StoreError, another_log, two_logs};
 pub use inbox_admin::{InboxAdmin, InboxAdminError};
 pub use inspect::*;
 pub use ledger::*;
+pub use lifecycle::*;
+pub use lock::Blocker;
 pub use operate::*;
 pub use prepared::{Preparation, Prepare, PreparedStore, PutOff, Question, Undecided, Verdict};
 pub use rate::{InvalidRate, Pacer, Rate};

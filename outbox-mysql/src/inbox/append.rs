@@ -83,7 +83,7 @@ impl MySqlStore {
 }
 
 /// Returns the arguments `messages` and `data`.
-fn packed(records: &[AppendRecord]) -> (String, Vec<u8>) {
+pub(super) fn packed(records: &[AppendRecord]) -> (String, Vec<u8>) {
     let mut data = Vec::new();
     let pack = |record: &AppendRecord| {
         let start = data.len();
@@ -119,6 +119,10 @@ fn classified(error: sqlx::Error) -> AppendError {
 impl InboxAppender for MySqlStore {
     async fn check_queue(&self, consumer: &str) -> Result<(), AppendError> {
         self.call_append(consumer, None, &[]).await.map(drop)
+    }
+
+    async fn blockers(&self) -> Vec<outbox_core::Blocker> {
+        crate::connect::blockers::read(self.pool()).await
     }
 
     async fn append(

@@ -127,6 +127,7 @@ macro_rules! tuples {
 }
 tuples! {
     (A 0 B 1) (A 0 B 1 C 2) (A 0 B 1 C 2 D 3) (A 0 B 1 C 2 D 3 E 4) (A 0 B 1 C 2 D 3 E 4 F 5)
+    (A 0 B 1 C 2 D 3 E 4 F 5 G 6)
 }
 
 pub(crate) fn bytes(row: &MySqlRow, at: usize) -> Result<Option<&[u8]>, StoreError> {

@@ -61,7 +61,7 @@ impl PostgresStore {
     }
 }
 
-fn column<'a, T>(records: &'a [AppendRecord], of: impl Fn(&'a AppendRecord) -> T) -> Vec<T> {
+pub(super) fn column<'a, T>(records: &'a [AppendRecord], of: impl Fn(&'a AppendRecord) -> T) -> Vec<T> {
     records.iter().map(of).collect()
 }
 
@@ -82,6 +82,10 @@ fn classified(error: &sqlx::Error) -> Option<AppendError> {
 impl InboxAppender for PostgresStore {
     async fn check_queue(&self, consumer: &str) -> Result<(), AppendError> {
         self.call_append(consumer, None, &[]).await.map(drop)
+    }
+
+    async fn blockers(&self) -> Vec<outbox_core::Blocker> {
+        self.pool().blockers(self.schema()).await
     }
 
     async fn append(

@@ -1,6 +1,7 @@
 //! The status of consumers, which their processes report to the inbox and monitoring reads.
 
 use chrono::{DateTime, Utc};
+use outbox_core::inbox_rows::{complete_standings, with_oldest};
 use outbox_core::{ConsumerHealth, ConsumerQueue, ConsumerReport, ConsumerStatus, InboxError};
 use outbox_migrations::in_schema;
 use sqlx::AssertSqlSafe;
@@ -32,12 +33,13 @@ const STANDINGS: &str = "select c.consumer, extract(epoch from clock_timestamp()
       group by c.consumer
       order by least(max(c.reported_at), min(c.waits_since)), c.consumer limit 10000";
 
-/// The same processes count as in [`STANDINGS`].
+/// The same processes count as in [`STANDINGS`]. Here and in [`HEALTH`], `$1` turns on a scan of the
+/// queue, for an inbox or a login without its bounded figures.
 const ENQUEUE_TIMES: &str = "select c.consumer, c.waits_since
        from (select *, max(reported_at) over (partition by consumer) as latest from {schema}.inbox_consumer) c
       where c.reported_at > c.latest - interval '30 seconds' and c.waits_since is not null
      union
-     select consumer, min(created_at) from {schema}.inbox_deferred group by consumer";
+     select consumer, min(created_at) from {schema}.inbox_deferred where $1 group by consumer";
 
 const HEALTH: &str = "select consumer, max(restarts)::int8, least(sum(lost), 1e18)::int8,
             extract(epoch from clock_timestamp() - max(lost_at))::int8, sum(blocked)::int8
@@ -48,7 +50,7 @@ const HEALTH: &str = "select consumer, max(restarts)::int8, least(sum(lost), 1e1
                from {schema}.inbox_process
              union all
              select consumer, 0, 0, null, count(*) from {schema}.inbox_deferred
-              where blocked group by consumer) h (consumer, restarts, lost, lost_at, blocked)
+              where $1 and blocked group by consumer) h (consumer, restarts, lost, lost_at, blocked)
       group by consumer order by consumer limit 10000";
 
 impl PostgresInbox {
@@ -56,6 +58,7 @@ impl PostgresInbox {
     pub(crate) async fn read_health(&self) -> Result<Vec<ConsumerHealth>, InboxError> {
         let queues = self.read_queues().await?;
         let query = sqlx::query_as(AssertSqlSafe(in_schema(HEALTH, self.schema())));
+        let query = query.bind(queues.is_empty());
         let mut tx = self.begin_admin().await?;
         let rows: Vec<(String, i64, i64, Option<i64>, i64)> =
             match query.persistent(false).fetch_all(&mut *tx).await {
@@ -100,15 +103,18 @@ impl PostgresInbox {
         drop(tx);
         let standings = rows.iter().map(consumer_status);
         let mut standings = standings.collect::<sqlx::Result<_>>().map_err(failed)?;
-        ConsumerQueue::add_to_standings(&self.read_queues().await?, &mut standings);
+        let (runs, queues) = (self.latest_runs().await?, self.read_queues().await?);
+        complete_standings(&mut standings, &runs, &queues);
         Ok(standings)
     }
 
     pub(crate) async fn enqueue_times(&self) -> Result<Vec<(String, DateTime<Utc>)>, InboxError> {
         let query = sqlx::query_as(AssertSqlSafe(in_schema(ENQUEUE_TIMES, self.schema())));
+        let queues = self.read_queues().await?;
+        let query = query.bind(queues.is_empty());
         let mut tx = self.begin_admin().await?;
         let rows = query.persistent(false).fetch_all(&mut *tx).await;
-        rows.map_err(failed)
+        Ok(with_oldest(rows.map_err(failed)?, queues))
     }
 
     pub(crate) async fn store_report(

@@ -17,6 +17,11 @@ const ATTEMPTS: u32 = 5;
 pub trait Connections: Send + Sync {
     async fn attempt(&self, sql: Sql) -> Result<Vec<MySqlRow>, InboxAdminError>;
 
+    /// Only a store has a connection to spare for this.
+    async fn blockers(&self) -> Vec<outbox_core::Blocker> {
+        Vec::new()
+    }
+
     /// Runs `sql` again if the server rolls it back to end a deadlock, so it must be idempotent.
     /// Consumers lock a queued row by its position, and operators by its message's id.
     async fn rows(&self, sql: Sql) -> Result<Vec<MySqlRow>, InboxAdminError> {
@@ -40,6 +45,10 @@ impl Connections for MySqlPool {
 
 #[async_trait]
 impl Connections for MySqlStore {
+    async fn blockers(&self) -> Vec<outbox_core::Blocker> {
+        crate::connect::blockers::read(self.pool()).await
+    }
+
     async fn attempt(&self, sql: Sql) -> Result<Vec<MySqlRow>, InboxAdminError> {
         let mut db = self
             .db("use the inbox")

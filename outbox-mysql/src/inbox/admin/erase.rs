@@ -5,6 +5,7 @@ use sqlx::mysql::MySqlRow;
 use uuid::Uuid;
 
 use super::Connections;
+use super::queue::if_usable;
 use crate::sql::row::{bytes, get};
 use crate::sql::{Sql, sql};
 
@@ -55,6 +56,8 @@ pub(crate) async fn erase(
         let delete = sql!("delete from outbox_inbox_dead where id in ({ids})", ids);
         inbox.rows(delete).await?;
     }
+    // Without the privilege, the consumer's reports delete the stack traces.
+    if_usable(inbox.rows(sql!("call outbox_inbox_erase_traces()")).await)?;
     Ok(erasure)
 }
 

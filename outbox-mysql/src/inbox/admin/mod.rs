@@ -1,17 +1,21 @@
 //! The operator's port to an inbox, over a consumer's pool or a store's.
 
 mod connections;
+mod consumers;
 mod erase;
+mod messages;
 mod queue;
+mod repair;
 
 use std::time::Duration;
 
 use async_trait::async_trait;
 use chrono::{DateTime, Utc};
 use outbox_core::{
-    ConsumerFailures, ConsumerHealth, ConsumerQueue, ConsumerStatus, DeadLetter, DeadLetterContent,
-    DeadLetterFilter, Erasure, InboxAdmin, InboxAdminError, InboxSelection, LetterEdit,
-    QueuedLetter, Sighting, StoreError, Subjects,
+    AppendRecord, ConsumerFailures, ConsumerHealth, ConsumerMessage, ConsumerOverview,
+    ConsumerQueue, ConsumerStatus, DeadLetter, DeadLetterContent, DeadLetterFilter, Erasure,
+    InboxAdmin, InboxAdminError, InboxQuery, InboxSelection, LetterEdit, QueuedLetter, Sighting,
+    StoreError, Subjects,
 };
 use sqlx::mysql::MySqlRow;
 use uuid::Uuid;
@@ -136,8 +140,7 @@ impl<P: Connections> InboxAdmin for MySqlInbox<P> {
     }
 
     async fn queues(&self) -> Result<Vec<ConsumerQueue>, InboxAdminError> {
-        let queues = self.read_queues().await?.into_iter();
-        Ok(queues.map(|figures| figures.queue).collect())
+        self.read_queues().await
     }
 
     async fn queued_among(
@@ -155,6 +158,69 @@ impl<P: Connections> InboxAdmin for MySqlInbox<P> {
             ids = Sql::list(ids)
         );
         self.map(query, |row| get(row, 0)).await
+    }
+
+    async fn blockers(&self) -> Vec<outbox_core::Blocker> {
+        self.pool.blockers().await
+    }
+
+    async fn overview(&self) -> Result<Vec<ConsumerOverview>, InboxAdminError> {
+        self.read_overview().await
+    }
+
+    async fn messages(
+        &self,
+        consumer: &str,
+        query: InboxQuery<'_>,
+    ) -> Result<Vec<ConsumerMessage>, InboxAdminError> {
+        self.read_messages(consumer, query).await
+    }
+
+    async fn landmark(
+        &self,
+        consumer: &str,
+        known: Option<&Sighting>,
+    ) -> Result<(bool, Option<Sighting>), InboxAdminError> {
+        self.read_landmark(consumer, known).await
+    }
+
+    async fn rerun(
+        &self,
+        consumer: &str,
+        records: &[AppendRecord],
+    ) -> Result<Vec<Uuid>, InboxAdminError> {
+        self.queue_again(consumer, records).await
+    }
+
+    async fn retry_now(&self, consumer: &str, ids: &[Uuid]) -> Result<Vec<Uuid>, InboxAdminError> {
+        let call = sql!(
+            "call outbox_inbox_retry_now({consumer}, {ids})",
+            consumer,
+            ids = repair::digits(ids)
+        );
+        self.repair(call).await
+    }
+
+    async fn discard_queued(
+        &self,
+        consumer: &str,
+        ids: &[Uuid],
+    ) -> Result<Vec<Uuid>, InboxAdminError> {
+        let call = sql!(
+            "call outbox_inbox_discard({consumer}, {ids})",
+            consumer,
+            ids = repair::digits(ids)
+        );
+        self.repair(call).await
+    }
+
+    async fn set_paused(&self, consumer: &str, paused: bool) -> Result<bool, InboxAdminError> {
+        let call = sql!(
+            "call outbox_inbox_set_paused({consumer}, {paused})",
+            consumer,
+            paused
+        );
+        Ok(self.repair(call).await?.contains(&true))
     }
 
     async fn prune(&self, age: Duration) -> Result<u64, InboxAdminError> {
@@ -178,111 +244,22 @@ impl<P: Connections> InboxAdmin for MySqlInbox<P> {
         Ok(pruned)
     }
 
-    /// A process that has stopped counts for 30 s beside the others.
     async fn standings(&self) -> Result<Vec<ConsumerStatus>, InboxAdminError> {
-        let query = sql!(
-            "select consumer, timestampdiff(microsecond, max(reported_at), utc_timestamp(6)) / 1e6, \
-                    timestampdiff(microsecond, min(waits_since), utc_timestamp(6)) / 1e6, \
-                    least(sum(waiting), 9000000000000000000), sum(applied_per_second), \
-                    sum(arrived_per_second) \
-               from (select c.*, max(reported_at) over (partition by consumer) as latest \
-                       from outbox_inbox_consumer c) reports \
-              where reported_at > latest - interval 30 second \
-              group by consumer \
-              order by least(max(reported_at), coalesce(min(waits_since), utc_timestamp(6))), consumer \
-              limit 10000"
-        );
-        let standings = self.map(query, |row| {
-            Ok(ConsumerStatus {
-                waiting: get(row, 3)?,
-                applied_per_second: get(row, 4)?,
-                arrived_per_second: get(row, 5)?,
-                ..ConsumerStatus::new(get(row, 0)?, get(row, 1)?, get(row, 2)?)
-            })
-        });
-        let mut standings = standings.await?;
-        ConsumerQueue::add_to_standings(&self.queues().await?, &mut standings);
-        Ok(standings)
+        self.read_standings().await
     }
 
     async fn unapplied_enqueue_times(
         &self,
-    ) -> Result<Vec<(String, chrono::DateTime<chrono::Utc>)>, InboxAdminError> {
-        let query = sql!(
-            "select consumer, waits_since \
-               from (select c.*, max(reported_at) over (partition by consumer) as latest \
-                       from outbox_inbox_consumer c) reports \
-              where reported_at > latest - interval 30 second and waits_since is not null \
-             union \
-             select consumer, min(created_at) from outbox_inbox_deferred group by consumer"
-        );
-        self.map(query, |row| Ok((get(row, 0)?, get(row, 1)?)))
-            .await
+    ) -> Result<Vec<(String, DateTime<Utc>)>, InboxAdminError> {
+        self.enqueue_times().await
     }
 
     async fn consumer_health(&self) -> Result<Vec<ConsumerHealth>, InboxAdminError> {
-        let query = sql!(
-            "select consumer, max(restarts), least(sum(lost), 1000000000000000000), \
-                    greatest(0, timestampdiff(second, max(lost_at), utc_timestamp(6))), sum(blocked) \
-               from (select consumer, \
-                            if(seen_at > utc_timestamp(6) - interval 15 minute, restarts, 0) as restarts, \
-                            if(lost_at > utc_timestamp(6) - interval 1 day, lost, 0) as lost, \
-                            lost_at, 0 as blocked \
-                       from outbox_inbox_process \
-                     union all \
-                     select consumer, 0, 0, null, count(blocked) from outbox_inbox_deferred \
-                      where blocked group by consumer) health \
-              group by consumer order by consumer limit 10000"
-        );
-        let all = self.map(query, |row| {
-            let mut health = ConsumerHealth::new(get(row, 0)?);
-            (health.restarts, health.lost) = (get(row, 1)?, get(row, 2)?);
-            health.lost_seconds = get::<Option<u64>>(row, 3)?.filter(|_| health.lost > 0);
-            health.blocked_keys = get(row, 4)?;
-            Ok(health)
-        });
-        let mut all = match all.await {
-            // An inbox of an older version records none.
-            Err(InboxAdminError::Missing(_)) => Vec::new(),
-            all => all?,
-        };
-        ConsumerQueue::add_to_health(self.queues().await?, &mut all);
-        Ok(all)
+        self.read_health().await
     }
 
     async fn failures(&self) -> Result<Vec<ConsumerFailures>, InboxAdminError> {
-        let of = |deferred: &'static str| {
-            let query = sql!(
-                "select consumer, sum(dead), sum(deferred), \
-                        greatest(0, timestampdiff(second, min(since), utc_timestamp(6))) \
-                   from (select d.consumer, count(d.id) as dead, 0 as deferred, \
-                                cast(null as datetime(6)) as since \
-                           from outbox_inbox_dead d \
-                          where (select count(*) from outbox_inbox i \
-                                  where i.consumer = d.consumer \
-                                    and i.message_id = d.message_id) = 0 \
-                          group by d.consumer {deferred}) failures \
-                  group by consumer order by consumer limit 10000",
-                deferred = Sql::fixed(deferred)
-            );
-            self.map(query, |row| {
-                let mut one = ConsumerFailures::new(get(row, 0)?);
-                (one.dead_letters, one.deferred) = (get(row, 1)?, get(row, 2)?);
-                one.deferred_seconds = get(row, 3)?;
-                Ok(one)
-            })
-        };
-        let queues = self.read_queues().await?;
-        if queues.iter().any(|figures| figures.queue.has_destination) {
-            return Ok(queue::with_failures(of("").await?, queues));
-        }
-        let deferred = "union all select consumer, 0, count(blocked), min(created_at) \
-             from outbox_inbox_deferred where not blocked group by consumer";
-        match of(deferred).await {
-            // An inbox of an older version defers nothing.
-            Err(InboxAdminError::Missing(_)) => of("").await,
-            all => all,
-        }
+        self.count_failures().await
     }
 
     async fn forgotten(

@@ -9,13 +9,6 @@ use crate::inbox::MySqlInbox;
 use crate::sql::row::get;
 use crate::sql::sql;
 
-/// A row of `outbox_inbox_queues`.
-pub(super) struct Figures {
-    pub queue: ConsumerQueue,
-    /// The messages whose keys have no failure.
-    runnable: u64,
-}
-
 /// Returns `None` if an inbox of an older version lacks the routine, or the login may not use it.
 pub(super) fn if_usable<T>(
     result: Result<T, InboxAdminError>,
@@ -29,10 +22,10 @@ pub(super) fn if_usable<T>(
 /// Adds the messages that wait because of a failure. The others in a queue are only on their way.
 pub(super) fn with_failures(
     mut all: Vec<ConsumerFailures>,
-    queues: Vec<Figures>,
+    queues: Vec<ConsumerQueue>,
 ) -> Vec<ConsumerFailures> {
-    for Figures { queue, runnable } in queues {
-        if queue.waiting <= runnable {
+    for queue in queues {
+        if queue.waiting <= queue.runnable {
             continue;
         }
         let at = all.binary_search_by(|one| one.consumer.cmp(&queue.consumer));
@@ -40,14 +33,14 @@ pub(super) fn with_failures(
             all.insert(at, ConsumerFailures::new(queue.consumer));
             at
         });
-        all[at].deferred = queue.waiting - runnable;
+        all[at].deferred = queue.waiting - queue.runnable;
         all[at].deferred_seconds = queue.oldest_seconds;
     }
     all
 }
 
 impl<P: Connections> MySqlInbox<P> {
-    pub(super) async fn read_queues(&self) -> Result<Vec<Figures>, InboxAdminError> {
+    pub(super) async fn read_queues(&self) -> Result<Vec<ConsumerQueue>, InboxAdminError> {
         let rows = self
             .pool
             .rows(sql!("call outbox_inbox_queues(); select utc_timestamp(6)"));
@@ -67,8 +60,10 @@ impl<P: Connections> MySqlInbox<P> {
             (queue.unavailable, queue.unavailable_seconds) = (get(row, 8)?, age(9)?);
             queue.unavailable_reason = get(row, 10)?;
             (queue.has_destination, queue.has_reported) = (get(row, 12)?, age(14)?.is_some());
-            let runnable = get(row, 2)?;
-            Ok(Figures { queue, runnable })
+            (queue.runnable, queue.oldest_at) = (get(row, 2)?, get(row, 3)?);
+            (queue.retrying, queue.postponed) = (get(row, 5)?, get(row, 7)?);
+            queue.blocked_keys = get(row, 11)?;
+            Ok(queue)
         };
         let all: Result<_, outbox_core::StoreError> = rows.iter().map(read).collect();
         all.map_err(|error| InboxAdminError::Other(error.into()))

@@ -9,10 +9,12 @@ use uuid::Uuid;
 use crate::inbox::PostgresInbox;
 
 /// An inbox of an older version defers nothing.
-/// Without the privilege to release keys, the consumer's next heartbeat does that.
+/// Without the privilege to release keys or to delete stack traces, the consumer's reports do that.
 const DEFERS: &str = "select to_regclass('{schema_in_text}.inbox_deferred') is not null,
     coalesce(has_function_privilege(
-        to_regprocedure('{schema_in_text}.inbox_release(text, uuid[], uuid[])'), 'execute'), false)";
+        to_regprocedure('{schema_in_text}.inbox_release(text, uuid[], uuid[])'), 'execute'), false),
+    coalesce(has_function_privilege(
+        to_regprocedure('{schema_in_text}.inbox_erase_traces()'), 'execute'), false)";
 
 const LETTERS: &str = "select consumer, message_id, key, payload = '', id, topic, headers::text
     from {schema}.inbox_dead";
@@ -34,6 +36,8 @@ const DELETE_DEFERRED: &str = r#"with dropped as (
     select consumer, array_agg(lane) from dropped group by consumer order by consumer"#;
 
 const RELEASE: &str = "select from {schema}.inbox_release($1, null, $2)";
+
+const ERASE_TRACES: &str = "select from {schema}.inbox_erase_traces()";
 
 /// The rows that match. A dead letter that blocks its key also has a row among the deferred ones.
 #[derive(Default)]
@@ -67,6 +71,7 @@ async fn run(
     let query = |sql| sqlx::query(AssertSqlSafe(in_schema(sql, schema))).persistent(false);
     let row = query(DEFERS).fetch_one(&mut *tx).await?;
     let (defers, may_release): (bool, bool) = (row.try_get(0)?, row.try_get(1)?);
+    let may_erase_traces: bool = row.try_get(2)?;
     let (mut found, mut erasure) = (Found::default(), Erasure::default());
     // Deferred messages come first: one that becomes a dead letter meanwhile is found below.
     if defers {
@@ -104,7 +109,10 @@ async fn run(
     }
     if !dry_run {
         let delete = query(DELETE_LETTERS).bind(&found.letters);
-        delete.execute(tx).await?;
+        delete.execute(&mut *tx).await?;
+        if may_erase_traces {
+            query(ERASE_TRACES).execute(tx).await?;
+        }
     }
     Ok(erasure)
 }

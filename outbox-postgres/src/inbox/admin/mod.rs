@@ -3,16 +3,19 @@
 mod applied;
 mod dead_letters;
 mod erase;
+mod messages;
 mod queue;
+mod repair;
 
 use std::time::Duration;
 
 use async_trait::async_trait;
 use chrono::{DateTime, Utc};
 use outbox_core::{
-    ConsumerFailures, ConsumerHealth, ConsumerQueue, ConsumerStatus, DeadLetter, DeadLetterContent,
-    DeadLetterFilter, Erasure, InboxAdmin, InboxAdminError, InboxError, InboxSelection, LetterEdit,
-    QueuedLetter, Sighting, Subjects,
+    AppendRecord, ConsumerFailures, ConsumerHealth, ConsumerMessage, ConsumerOverview,
+    ConsumerQueue, ConsumerStatus, DeadLetter, DeadLetterContent, DeadLetterFilter, Erasure,
+    InboxAdmin, InboxAdminError, InboxError, InboxQuery, InboxSelection, LetterEdit, QueuedLetter,
+    Sighting, Subjects,
 };
 use uuid::Uuid;
 
@@ -66,6 +69,60 @@ impl InboxAdmin for PostgresInbox {
         ids: &[Uuid],
     ) -> Result<Vec<Uuid>, InboxAdminError> {
         self.find_queued(consumer, ids).await.map_err(classify)
+    }
+
+    async fn blockers(&self) -> Vec<outbox_core::Blocker> {
+        match &self.store {
+            Some(pool) => pool.blockers(self.schema()).await,
+            None => Vec::new(),
+        }
+    }
+
+    async fn overview(&self) -> Result<Vec<ConsumerOverview>, InboxAdminError> {
+        self.read_overview().await
+    }
+
+    async fn messages(
+        &self,
+        consumer: &str,
+        query: InboxQuery<'_>,
+    ) -> Result<Vec<ConsumerMessage>, InboxAdminError> {
+        self.read_messages(consumer, query).await
+    }
+
+    async fn landmark(
+        &self,
+        consumer: &str,
+        known: Option<&Sighting>,
+    ) -> Result<(bool, Option<Sighting>), InboxAdminError> {
+        self.read_landmark(consumer, known).await
+    }
+
+    async fn rerun(
+        &self,
+        consumer: &str,
+        records: &[AppendRecord],
+    ) -> Result<Vec<Uuid>, InboxAdminError> {
+        self.queue_again(consumer, records).await
+    }
+
+    async fn retry_now(&self, consumer: &str, ids: &[Uuid]) -> Result<Vec<Uuid>, InboxAdminError> {
+        let call = self.admin_call(repair::RETRY_NOW).bind(consumer);
+        self.repair(call.bind(ids)).await
+    }
+
+    async fn discard_queued(
+        &self,
+        consumer: &str,
+        ids: &[Uuid],
+    ) -> Result<Vec<Uuid>, InboxAdminError> {
+        let call = self.admin_call(repair::DISCARD).bind(consumer);
+        self.repair(call.bind(ids)).await
+    }
+
+    async fn set_paused(&self, consumer: &str, paused: bool) -> Result<bool, InboxAdminError> {
+        let call = self.admin_call(repair::SET_PAUSED).bind(consumer);
+        Ok(self.repair(call.bind(paused)).await?.contains(&true))
     }
 
     async fn prune(&self, age: Duration) -> Result<u64, InboxAdminError> {

@@ -11,7 +11,7 @@ use crate::inbox::{PostgresInbox, code, failed};
 const QUEUES: &str = "select consumer, waiting, extract(epoch from clock_timestamp() - oldest_at)::int8,
             unavailable, extract(epoch from clock_timestamp() - unavailable_since)::int8, unavailable_reason,
             near_exhaustion, extract(epoch from clock_timestamp() - failing_since)::int8,
-            has_destination, seen_at is not null
+            has_destination, seen_at is not null, runnable, retrying, postponed, blocked_keys, oldest_at
        from {schema}.inbox_queues()";
 
 const QUEUED: &str = "select message_id from {schema}.inbox_deferred
@@ -104,5 +104,7 @@ fn queue(row: &PgRow) -> sqlx::Result<ConsumerQueue> {
     queue.unavailable_reason = row.try_get(5)?;
     (queue.near_exhaustion, queue.failing_seconds) = (count(6)?, age(7)?);
     (queue.has_destination, queue.has_reported) = (row.try_get(8)?, row.try_get(9)?);
+    (queue.runnable, queue.retrying, queue.postponed) = (count(10)?, count(11)?, count(12)?);
+    (queue.blocked_keys, queue.oldest_at) = (count(13)?, row.try_get(14)?);
     Ok(queue)
 }

@@ -3,6 +3,7 @@
 mod applied;
 mod dead_letters;
 pub(crate) mod erase;
+mod messages;
 mod prune;
 
 use std::time::Duration;
@@ -10,8 +11,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use chrono::{DateTime, Utc};
 use outbox_core::{
-    ConsumerStatus, DeadLetter, DeadLetterContent, DeadLetterFilter, Erasure, InboxAdmin,
-    InboxAdminError, InboxError, InboxSelection, Sighting, Subjects,
+    ConsumerMessage, ConsumerOverview, ConsumerStatus, DeadLetter, DeadLetterContent,
+    DeadLetterFilter, Erasure, InboxAdmin, InboxAdminError, InboxError, InboxQuery, InboxSelection,
+    Sighting, Subjects, inbox_rows,
 };
 use uuid::Uuid;
 
@@ -46,6 +48,20 @@ impl InboxAdmin for SqliteInbox {
 
     async fn remove_dead_letter(&self, id: i64) -> Result<bool, InboxAdminError> {
         Self::remove_dead_letter(self, id).await.map_err(classify)
+    }
+
+    async fn overview(&self) -> Result<Vec<ConsumerOverview>, InboxAdminError> {
+        let consumers = self.read_consumers().await.map_err(classify)?;
+        let processes = self.read_processes().await.map_err(classify)?;
+        inbox_rows::overview(self, Some(consumers), processes).await
+    }
+
+    async fn messages(
+        &self,
+        consumer: &str,
+        query: InboxQuery<'_>,
+    ) -> Result<Vec<ConsumerMessage>, InboxAdminError> {
+        self.read_messages(consumer, query).await.map_err(classify)
     }
 
     async fn prune(&self, age: Duration) -> Result<u64, InboxAdminError> {
