@@ -37,6 +37,15 @@ record DatabaseStore(Supplier<Outbox> outbox, TestDatabase database) implements 
 
   @Override
   public long lastSeq() throws SQLException {
+    if (!database.isInTransaction() && hasDestination()) {
+      new Log()
+          .write(
+              System.Logger.Level.WARNING,
+              "this test has no open transaction and its store has a destination, so a relay will"
+                  + " deliver the test's messages. Hint: roll the test back, as @Transactional"
+                  + " does, or use a database for tests alone",
+              null);
+    }
     return database.query(tx -> OutboxRecorder.start(outbox.get(), tx).mark);
   }
 
@@ -127,7 +136,7 @@ record DatabaseStore(Supplier<Outbox> outbox, TestDatabase database) implements 
 
   @Override
   public void reset() throws SQLException {
-    if (database.query(tx -> query(tx, "select 1 from {schema}.destination", ResultSet::next))) {
+    if (hasDestination()) {
       throw new IllegalStateException(
           "reset rejects a store that has destinations, because it would delete unsent messages."
               + " Hint: use a database for tests alone");
@@ -144,6 +153,10 @@ record DatabaseStore(Supplier<Outbox> outbox, TestDatabase database) implements 
   @Override
   public <E extends Exception> void atomically(Work<E> work) throws SQLException, E {
     work.run();
+  }
+
+  private boolean hasDestination() throws SQLException {
+    return database.query(tx -> query(tx, "select 1 from {schema}.destination", ResultSet::next));
   }
 
   private <T> T query(Connection tx, String sql, Schema.Reader<T> reader, Object... values)

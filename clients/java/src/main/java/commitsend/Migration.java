@@ -43,6 +43,24 @@ final class Migration {
     }
   }
 
+  static void run(Connection connection, Schema schema, int needed) throws SQLException {
+    boolean mysql;
+    try {
+      mysql = MySql.is(connection);
+    } catch (UnsupportedDatabaseException e) {
+      new Log().write(System.Logger.Level.WARNING, "migration skipped: " + e.getMessage(), null);
+      return;
+    }
+    int version = version(script(mysql ? "mysql" : "postgresql"));
+    if (version < needed) {
+      throw new IllegalArgumentException(
+          "the migration needs schema version %d, but this library has version %d for %s."
+                  .formatted(needed, version, mysql ? "MySQL" : "PostgreSQL")
+              + " Hint: upgrade commitsend, or pass the version for this kind of database");
+    }
+    run(connection, schema);
+  }
+
   static List<String> mySqlTables() {
     return Pattern.compile("(?m)^create table if not exists (\\w+)")
         .matcher(script("mysql"))
@@ -73,8 +91,7 @@ final class Migration {
   }
 
   private static void runOnMySql(Statement statement, String script) throws SQLException {
-    String title = script.substring(0, script.indexOf('\n'));
-    long version = Long.parseLong(title.replaceAll(".* version (\\d+)\\.$", "$1"));
+    int version = version(script);
     if (isCurrent(statement, version)) {
       return;
     }
@@ -124,6 +141,12 @@ final class Migration {
     try (ResultSet row = statement.executeQuery(sql)) {
       return row.next() ? row.getLong(1) : 0;
     }
+  }
+
+  /** Returns the last number in the script's first line. */
+  private static int version(String script) {
+    String title = script.substring(0, script.indexOf('\n'));
+    return Integer.parseInt(title.replaceAll(".*\\D(\\d+)\\D*", "$1"));
   }
 
   private static String script(String vendor) {

@@ -36,31 +36,42 @@ public final class Outbox {
   final Schema schema;
   final JsonSerializer serializer;
   private final boolean autoCommitAllowed;
+  private final boolean flushes;
 
   /** Uses the schema {@code outbox} and the default serializer. */
   public Outbox() {
-    this(Schema.DEFAULT, DefaultJson.INSTANCE, false);
+    this(Schema.DEFAULT, DefaultJson.INSTANCE, false, true);
   }
 
-  private Outbox(Schema schema, JsonSerializer serializer, boolean autoCommitAllowed) {
+  private Outbox(
+      Schema schema, JsonSerializer serializer, boolean autoCommitAllowed, boolean flushes) {
     this.schema = schema;
     this.serializer = Objects.requireNonNull(serializer, "serializer");
     this.autoCommitAllowed = autoCommitAllowed;
+    this.flushes = flushes;
   }
 
   /** Returns a copy that uses another schema. The schema does not apply to MySQL. */
   public Outbox withSchema(String name) {
-    return new Outbox(new Schema(name), serializer, autoCommitAllowed);
+    return new Outbox(new Schema(name), serializer, autoCommitAllowed, flushes);
   }
 
   /** Returns a copy that uses another serializer. */
   public Outbox withSerializer(JsonSerializer serializer) {
-    return new Outbox(schema, serializer, autoCommitAllowed);
+    return new Outbox(schema, serializer, autoCommitAllowed, flushes);
   }
 
   /** Returns a copy that also enqueues outside a transaction, where each call commits at once. */
   public Outbox withoutTransactionCheck() {
-    return new Outbox(schema, serializer, true);
+    return new Outbox(schema, serializer, true, flushes);
+  }
+
+  /**
+   * Returns a copy that does not first flush JPA's changes in a Spring transaction. Two updates of
+   * one row can then commit in another order than their events have.
+   */
+  public Outbox withoutFlush() {
+    return new Outbox(schema, serializer, autoCommitAllowed, false);
   }
 
   /** Enqueues {@code Message.of(topic, payload)} and returns its id. */
@@ -75,7 +86,7 @@ public final class Outbox {
    * @throws IllegalArgumentException if the payload cannot be serialized
    */
   public UUID enqueue(Connection tx, Message message) throws SQLException {
-    requireTransaction(tx, "enqueue");
+    join(tx, "enqueue");
     MemoryStore fake = TestScope.fakeStore();
     if (fake != null) {
       return fake.enqueue(encode(message), serializer);
@@ -88,7 +99,7 @@ public final class Outbox {
 
   /** Enqueues all messages or none in one statement, and returns their ids in the same order. */
   public List<UUID> enqueueMany(Connection tx, List<Message> messages) throws SQLException {
-    requireTransaction(tx, "enqueue");
+    join(tx, "enqueue");
     if (messages.isEmpty()) {
       return List.of();
     }
@@ -184,17 +195,28 @@ public final class Outbox {
     }
   }
 
+  /**
+   * Like {@link #migrate(Connection)}, for a tool that runs each migration once. So it also runs
+   * while a fake is on, and skips a database such as H2.
+   *
+   * @param version the schema version that the application needs
+   * @throws IllegalArgumentException before any change, if this library's schema is older
+   */
+  public void migrate(Connection connection, int version) throws SQLException {
+    Migration.run(connection, schema, Checks.positive("version", version));
+  }
+
   /** Returns the names of the outbox's tables on MySQL, for a migration tool to exclude. */
   public static List<String> mySqlTables() {
     return Migration.mySqlTables();
   }
 
   private Calls calls(Connection tx, String action) throws SQLException {
-    requireTransaction(tx, action);
+    join(tx, action);
     return new Calls(schema, tx);
   }
 
-  private void requireTransaction(Connection tx, String action) throws SQLException {
+  private void join(Connection tx, String action) throws SQLException {
     if (tx == null && TestScope.fakeStore() != null) {
       return;
     }
@@ -204,6 +226,9 @@ public final class Outbox {
               + action
               + " outside a transaction: the connection is in auto-commit mode. Hint: call"
               + " setAutoCommit(false) on it, or use Outbox.withoutTransactionCheck()");
+    }
+    if (flushes) {
+      JpaHooks.INSTANCE.flush(tx);
     }
   }
 

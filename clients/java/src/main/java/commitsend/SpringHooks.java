@@ -4,7 +4,6 @@ import java.util.ArrayDeque;
 import java.util.Deque;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
-import org.springframework.util.ReflectionUtils;
 
 /** Inspects this thread's Spring transaction. Does nothing without Spring. */
 class SpringHooks {
@@ -20,11 +19,9 @@ class SpringHooks {
   /** On a rollback, the actions run in reverse order. */
   void onRollback(Runnable action) {}
 
-  /** Writes JPA's pending changes. */
-  void flush() {}
-
-  /** Detaches JPA's entities. */
-  void clear() {}
+  boolean isCreatingBean() {
+    return false;
+  }
 
   private static final class Present extends SpringHooks {
     static SpringHooks create() {
@@ -53,33 +50,12 @@ class SpringHooks {
     }
 
     @Override
-    void flush() {
-      callEntityManagers("flush");
-    }
-
-    @Override
-    void clear() {
-      callEntityManagers("clear");
-    }
-
-    /** Uses reflection, because neither spring-orm nor JPA is a dependency. */
-    private void callEntityManagers(String method) {
-      if (isInTransaction()) {
-        for (Object resource : TransactionSynchronizationManager.getResourceMap().values()) {
-          if (ReflectionUtils.findMethod(resource.getClass(), "getEntityManager") != null) {
-            Object entities = call(resource, "getEntityManager");
-            if ((Boolean) call(entities, "isJoinedToTransaction")) {
-              call(entities, method);
-            }
-          }
-        }
-      }
-    }
-
-    private static Object call(Object target, String name) {
-      var method = ReflectionUtils.findMethod(target.getClass(), name);
-      ReflectionUtils.makeAccessible(method);
-      return ReflectionUtils.invokeMethod(method, target);
+    boolean isCreatingBean() {
+      return StackWalker.getInstance()
+          .walk(
+              all ->
+                  all.anyMatch(
+                      at -> at.getClassName().startsWith("org.springframework.beans.factory.")));
     }
   }
 

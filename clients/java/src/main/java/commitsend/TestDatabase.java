@@ -30,6 +30,12 @@ final class TestDatabase {
     return this;
   }
 
+  boolean isInTransaction() throws SQLException {
+    return connection != null
+        ? !connection.getAutoCommit()
+        : SpringHooks.INSTANCE.isInTransaction();
+  }
+
   <T> T query(ConsumerDatabase.Query<T> query) throws SQLException {
     var result = new AtomicReference<T>();
     run(null, tx -> result.set(query.run(tx)));
@@ -44,16 +50,15 @@ final class TestDatabase {
   void handle(
       TestStore store, TransactionRunner own, TransactionalWork<Exception> handler, boolean crash)
       throws Exception {
-    boolean open =
-        connection != null ? !connection.getAutoCommit() : SpringHooks.INSTANCE.isInTransaction();
+    boolean open = isInTransaction();
     // A handler starts with an empty persistence context, and its rollback spares the test's work.
-    SpringHooks.INSTANCE.flush();
-    SpringHooks.INSTANCE.clear();
+    JpaHooks.INSTANCE.flushAll();
+    JpaHooks.INSTANCE.clearAll();
     try (var guard = new Guard()) {
       TransactionalWork<Exception> work =
           tx -> {
             guard.run(tx, handler);
-            SpringHooks.INSTANCE.flush();
+            JpaHooks.INSTANCE.flushAll();
             if (crash) {
               throw new Crash();
             }
@@ -62,7 +67,7 @@ final class TestDatabase {
     } catch (Crash expected) {
       // The caller runs the handler again.
     } finally {
-      SpringHooks.INSTANCE.clear();
+      JpaHooks.INSTANCE.clearAll();
     }
   }
 

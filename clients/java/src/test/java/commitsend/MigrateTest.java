@@ -56,6 +56,10 @@ class MigrateTest {
       }
       String row = " (name, config, paused, publisher) values ('d', '{}', false, 'd')";
       execute(connection, "insert into " + server.table("destination") + row);
+      try (var log = new LogLines("")) {
+        TestOutbox.start(outbox, connection);
+        assertTrue(log.has("a relay will deliver the test's messages"));
+      }
       var error =
           assertThrows(IllegalStateException.class, () -> TestOutbox.reset(outbox, connection));
       assertTrue(error.getMessage().startsWith("reset rejects a store that has destinations"));
@@ -91,6 +95,23 @@ class MigrateTest {
       assertThrows(SQLException.class, () -> outbox.migrate(connection));
       assertEquals(before, Server.MYSQL.settings(connection));
       assertEquals(List.of("0"), Server.column(connection, "select release_all_locks()"));
+    }
+  }
+
+  @ParameterizedTest
+  @EnumSource(names = {"POSTGRES", "MYSQL"})
+  void newerVersionIsRejectedBeforeAnyChange(Server server) throws Exception {
+    try (Connection connection = server.create().getConnection()) {
+      var error =
+          assertThrows(IllegalArgumentException.class, () -> outbox.migrate(connection, 999));
+      assertThrows(SQLException.class, () -> assertCurrent(connection));
+      String own = error.getMessage().replaceAll(".* has version (\\d+) .*", "$1");
+      // The tool records the migration as applied, so a fake must not skip it.
+      FakeOutbox fake = FakeOutbox.start();
+      try (fake) {
+        outbox.migrate(connection, Integer.parseInt(own));
+      }
+      assertCurrent(connection);
     }
   }
 

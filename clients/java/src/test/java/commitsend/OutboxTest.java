@@ -51,7 +51,7 @@ class OutboxTest {
     assertEquals(1, recorder.messages().size());
     tx.rollback();
     var order = new Order(42, Instant.EPOCH);
-    UUID id = outbox.enqueue(tx, "orders.placed", order);
+    UUID id = outbox.enqueue(tx, "orders", order);
     tx.commit();
     assertEquals(List.of(id), recorder.messages().stream().map(EnqueuedMessage::id).toList());
     assertEquals(order, recorder.messages().get(0).json(Order.class));

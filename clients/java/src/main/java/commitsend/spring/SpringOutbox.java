@@ -44,6 +44,11 @@ public class SpringOutbox {
     return new SpringOutbox(dataSource, outbox.withoutTransactionCheck(), false);
   }
 
+  /** Returns a copy that leaves JPA's changes pending. See {@link Outbox#withoutFlush}. */
+  public SpringOutbox withoutFlush() {
+    return new SpringOutbox(dataSource, outbox.withoutFlush(), transactionRequired);
+  }
+
   /** Enqueues {@code Message.of(topic, payload)} and returns its id. */
   public UUID enqueue(String topic, Object payload) {
     return enqueue(Message.of(topic, payload));
