@@ -228,6 +228,7 @@ final class Driver {
     String[] result = returned.split(" ", 2);
     switch (result[0]) {
       case "ok" -> {}
+      case "fail-with" -> throw new IllegalStateException(result[1] + "\0");
       case "permanent" -> throw new PermanentException("apply returned permanent");
       case "unavailable" -> throw new UnavailableException("the scenario asked for an outage");
       case "retry-after" ->

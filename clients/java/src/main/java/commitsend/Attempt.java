@@ -5,6 +5,7 @@ import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
@@ -19,6 +20,9 @@ abstract sealed class Attempt permits TransactionalAttempt, DeliveryAttempt {
     /** The consumer cancelled the handler, or rolled the claim back. */
     CONSUMER
   }
+
+  /** A running handler, with the first message of its batch. */
+  record Running(Envelope message, long millis) {}
 
   final List<Job> jobs;
   final Thread thread = Thread.currentThread();
@@ -76,6 +80,18 @@ abstract sealed class Attempt permits TransactionalAttempt, DeliveryAttempt {
       }
       return !abandoned;
     }
+  }
+
+  synchronized Optional<Running> running() {
+    return inHandler
+        ? Optional.of(
+            new Running(handled.get(0).envelope, (System.nanoTime() - beganNanos) / 1_000_000))
+        : Optional.empty();
+  }
+
+  /** Returns each message's share of the time since the handler began. */
+  synchronized long nanosPerMessage() {
+    return handled.isEmpty() ? 0 : (System.nanoTime() - beganNanos) / handled.size();
   }
 
   /** Returns the verdicts to act on. Those of a claim that rolled back are not among them. */

@@ -14,7 +14,6 @@ import java.util.concurrent.atomic.AtomicReference;
 final class ConsumerDatabase {
   private static final Duration SLOW_PROBE = Duration.ofSeconds(1);
   private static final Duration PROBE_TIMEOUT = Duration.ofSeconds(10);
-  private static final String TRANSACTION_ACTIVE = "25001";
 
   interface Query<T> {
     T run(Connection tx) throws SQLException;
@@ -65,7 +64,7 @@ final class ConsumerDatabase {
         tx -> {
           try {
             if (lowersIsolation) {
-              lowerIsolation(tx);
+              Isolation.READ_COMMITTED.set(tx);
             }
             result.set(query.run(tx));
           } catch (SQLException e) {
@@ -109,20 +108,14 @@ final class ConsumerDatabase {
                     || tx.getTransactionIsolation() <= Connection.TRANSACTION_READ_COMMITTED) {
                   return false;
                 }
-                lowerIsolation(tx);
+                Isolation.READ_COMMITTED.set(tx);
                 return true;
               });
     } catch (SQLException e) {
       // That state means that a hook runs a query in each transaction, which fixes the level.
-      if (!TRANSACTION_ACTIVE.equals(e.getSQLState())) {
+      if (!Isolation.TOO_LATE.equals(e.getSQLState())) {
         throw e;
       }
-    }
-  }
-
-  private static void lowerIsolation(Connection tx) throws SQLException {
-    try (var statement = tx.createStatement()) {
-      statement.execute("set transaction isolation level read committed");
     }
   }
 

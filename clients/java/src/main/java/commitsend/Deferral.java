@@ -19,6 +19,10 @@ record Deferral(String error, Throwable cause, Duration retry, String ticket, bo
     return !usesAttempt && Errors.decision(cause) instanceof UnknownTypeException;
   }
 
+  boolean isFailedAttempt() {
+    return error != null && usesAttempt;
+  }
+
   Deferral withoutAttempt(Duration wait) {
     return new Deferral(error, cause, wait, ticket, false);
   }

@@ -6,6 +6,9 @@ import java.util.stream.Stream;
 
 /** Inspects exceptions, which frameworks often wrap several times. */
 final class Errors {
+  private static final int MYSQL_DEADLOCK = 1213;
+  private static final int MARIADB_RECORD_CHANGED = 1020;
+
   private Errors() {}
 
   static Stream<Throwable> causes(Throwable error) {
@@ -29,6 +32,19 @@ final class Errors {
     return causes(error)
         .map(cause -> cause instanceof SQLException e ? e.getSQLState() : null)
         .filter(Objects::nonNull);
+  }
+
+  /** Returns whether the error is a serialization failure or a deadlock. */
+  static boolean isConflict(Throwable error) {
+    return causes(error).anyMatch(cause -> cause instanceof SQLException e && hasConflictCode(e));
+  }
+
+  /** Only MySQL's errors have a number. Connector/J also reports a lock timeout as 40001. */
+  private static boolean hasConflictCode(SQLException error) {
+    int number = error.getErrorCode();
+    return number == 0
+        ? String.valueOf(error.getSQLState()).matches("40001|40P01")
+        : number == MYSQL_DEADLOCK || number == MARIADB_RECORD_CHANGED;
   }
 
   /** Returns whether {@code inbox_verify} found another transaction than the claim's. */

@@ -16,6 +16,7 @@ final class Failures {
   private final Settings settings;
   private final ConsumerDatabase database;
   private final Throttle outageLog = new Throttle();
+  private final Throttle conflictLog = new Throttle();
   private final Throttle unknownTypeLog = new Throttle();
   private final Throttle longDelayLog = new Throttle();
   private final Throttle invalidDelayLog = new Throttle();
@@ -46,6 +47,12 @@ final class Failures {
       }
       long millis = Math.min(Math.max(age.toMillis() / 4, 1000), 30_000);
       postpone(attempt, failure, Duration.ofMillis(millis));
+    } else if (size == 1 && failure.retry() != null && isConflictAtLastAttempt(attempt)) {
+      if (conflictLog.allows()) {
+        settings.warn(
+            "a transaction conflicted with another; its retry uses no attempt", attempt.error);
+      }
+      postpone(attempt, failure, failure.retry());
     } else if (!database.probeWithPermit(attempt.error)) {
       attempt.handled.forEach(
           job -> settings.warn("message " + job.envelope.id + " used no attempt", attempt.error));
@@ -56,6 +63,12 @@ final class Failures {
       settings.warn("a batch of " + size + " messages failed, and is split", attempt.error);
       split(attempt.jobs);
     }
+  }
+
+  /** A message is not to blame for a conflict, which must therefore not dead-letter it. */
+  private boolean isConflictAtLastAttempt(Attempt attempt) {
+    return attempt.jobs.get(0).attempt() >= settings.maxAttempts()
+        && Errors.isConflict(attempt.error);
   }
 
   private Deferral failure(Attempt attempt, boolean permanent) {

@@ -18,7 +18,7 @@ public final class InboxConsumer implements AutoCloseable {
   private final Thread reader;
 
   private InboxConsumer(Settings settings, Source source) {
-    state = new State(settings, source.inboxUrl == null);
+    state = new State(settings, source);
     Source actual = state.hasBroker ? source : new QueueSource();
     reader = settings.daemons("reader").newThread(() -> read(actual));
     reader.setDaemon(false);
@@ -50,6 +50,7 @@ public final class InboxConsumer implements AutoCloseable {
    * @throws ConsumerException if an error stopped it
    */
   public void await() throws InterruptedException {
+    state.awaited = true;
     reader.join();
     if (state.stop.error() != null) {
       throw new ConsumerException(state.settings.inbox().consumer, state.stop.error());
@@ -73,6 +74,13 @@ public final class InboxConsumer implements AutoCloseable {
 
   /** In a test's scope, it subscribes to the test's outbox and connects to nothing. */
   private void start(Source source) {
+    if (state.settings.inbox().transactions instanceof JdbcTransactions
+        && SpringHooks.INSTANCE.isCreatingBean()) {
+      state.settings.warn(
+          "Spring's repositories and @Transactional methods do not join its transactions, so a"
+              + " retry repeats their writes. Hint: create the Inbox from the TransactionRunner"
+              + " bean, and not from a DataSource");
+    }
     TestOutbox test = TestScope.current();
     if (test == null) {
       reader.start();
@@ -100,6 +108,7 @@ public final class InboxConsumer implements AutoCloseable {
     private Inbox inbox;
     private int workers = 4;
     private Integer connections;
+    private Isolation isolation;
     private int batchSize = 256;
     private int maxAttempts = 12;
     private int maxPending = 1000;
@@ -152,6 +161,15 @@ public final class InboxConsumer implements AutoCloseable {
      */
     public Builder connections(int connections) {
       this.connections = Checks.positive("connections", connections);
+      return this;
+    }
+
+    /**
+     * Sets the isolation level of a handler's transaction, such as {@link
+     * java.sql.Connection#TRANSACTION_SERIALIZABLE}. The default is the pool's.
+     */
+    public Builder isolation(int level) {
+      isolation = Isolation.of(level);
       return this;
     }
 
@@ -334,6 +352,7 @@ public final class InboxConsumer implements AutoCloseable {
               deliveryHandler,
               workers,
               connections,
+              isolation,
               messagesPerCall,
               maxAttempts,
               maxPending,

@@ -1,8 +1,5 @@
 package commitsend;
 
-import java.nio.ByteBuffer;
-import java.nio.CharBuffer;
-import java.nio.charset.StandardCharsets;
 import java.sql.Blob;
 import java.sql.Connection;
 import java.sql.ResultSet;
@@ -93,6 +90,9 @@ final class InboxFunctions {
       Function.of("inbox_run_heartbeat", "text text uuid text bigint bigint");
   private static final Function REPORT =
       Function.of("report_consumer", "text text::timestamptz bigint text");
+  private static final Function RUN_REPORT = Function.of("inbox_run_report", "text uuid text");
+  private static final Function RECORD_FAILURE =
+      Function.of("inbox_record_failure", "text uuid text text");
   private static final Function PRUNE = Function.of("prune_inbox", "text text::interval int");
 
   /** The schema has {@code inbox_fetch} and {@code inbox_requeue}, and the login may call them. */
@@ -165,8 +165,7 @@ final class InboxFunctions {
 
   /** With {@code ascii}, the dead letter's text suits a database with any encoding. */
   Deferred defer(Connection tx, Job job, boolean ascii) throws SQLException {
-    IntUnaryOperator storable =
-        ascii ? c -> c > 0 && c < 128 ? c : '?' : c -> Checks.isStorable(c) ? c : 0xfffd;
+    IntUnaryOperator storable = storable(ascii);
     Envelope message = job.envelope;
     Duration retry = job.deferral.retry();
     var headers = new LinkedHashMap<String, String>();
@@ -196,12 +195,21 @@ final class InboxFunctions {
         StoredEnvelope.write(message),
         message.boundedTime().toEpochMilli(),
         job.attempts,
-        cutError(clean(job.deferral.error(), ERROR_BYTES_MAX, storable)),
+        LogText.cut(clean(job.deferral.error(), ERROR_BYTES_MAX, storable), ERROR_BYTES_MAX),
         retry == null ? null : retry.toMillis(),
         job.deferral.ticket(),
         settings.maxAttempts(),
         hasQueue ? (Object) job.deferral.usesAttempt() : (Object) settings.maxPending(),
         settings.onDead() == OnDead.BLOCK_KEY);
+  }
+
+  /** Stores the type and the stack trace of a job that {@link #defer} has stored with an error. */
+  void recordFailure(Connection tx, Job job, boolean ascii) throws SQLException {
+    String id = job.envelope.id.toString().replace("-", "");
+    String type = clean(Activity.typeOf(job.envelope), Integer.MAX_VALUE, storable(ascii));
+    String trace =
+        clean(StackTraces.print(job.deferral.cause()), Integer.MAX_VALUE, storable(ascii));
+    call(tx, RECORD_FAILURE, rows -> null, consumer, id, type, trace);
   }
 
   /** This must be the transaction's last statement. */
@@ -234,6 +242,11 @@ final class InboxFunctions {
         ? call(
             tx, RUN_HEARTBEAT, careful, consumer, settings.instance(), run, event, lost, interval)
         : call(tx, HEARTBEAT, careful, consumer, settings.instance(), event, lost);
+  }
+
+  /** Both the report and the response are JSON. */
+  String runReport(Connection tx, String report) throws SQLException {
+    return value(tx, RUN_REPORT, consumer, run, report);
   }
 
   void report(Connection tx, Instant oldest, Long waiting) throws SQLException {
@@ -304,20 +317,15 @@ final class InboxFunctions {
     return value instanceof byte[] bytes ? Envelope.text(bytes) : Objects.toString(value, null);
   }
 
+  private static IntUnaryOperator storable(boolean ascii) {
+    return ascii ? c -> c > 0 && c < 128 ? c : '?' : c -> Checks.isStorable(c) ? c : 0xfffd;
+  }
+
   private static String clean(String text, int limit, IntUnaryOperator storable) {
     if (text == null) {
       return null;
     }
     int[] points = text.codePoints().limit(limit).map(storable).toArray();
     return new String(points, 0, points.length);
-  }
-
-  private static String cutError(String text) {
-    if (text == null) {
-      return null;
-    }
-    CharBuffer read = CharBuffer.wrap(text);
-    StandardCharsets.UTF_8.newEncoder().encode(read, ByteBuffer.allocate(ERROR_BYTES_MAX), true);
-    return text.substring(0, read.position());
   }
 }

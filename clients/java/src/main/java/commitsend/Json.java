@@ -7,10 +7,19 @@ import java.util.Map;
 final class Json {
   private Json() {}
 
-  /** Writes maps with text keys, lists, strings, booleans and null. */
+  /** Writes maps with text keys, lists, strings, integers, booleans and null. */
   static String write(Object value) {
     var out = new StringBuilder();
     append(out, value);
+    return out.toString();
+  }
+
+  /** Like {@link #write}, for a database with any encoding. */
+  static String writeAscii(Object value) {
+    var out = new StringBuilder();
+    write(value)
+        .chars()
+        .forEach(c -> out.append(c < 127 ? (Object) (char) c : "\\u%04x".formatted(c)));
     return out.toString();
   }
 
@@ -39,6 +48,8 @@ final class Json {
       out.append(']');
     } else if (value instanceof String text) {
       quote(out, text);
+    } else if (value instanceof Integer || value instanceof Long) {
+      out.append(value);
     } else {
       out.append((Boolean) value);
     }

@@ -220,7 +220,7 @@ final class KafkaReader implements ConsumerRebalanceListener {
         });
     client.pause(full);
     client.resume(open);
-    paused = !full.isEmpty();
+    paused = !full.isEmpty() && !state.scheduler.isSuspended();
   }
 
   /** A hot key pauses only its own partition, until the buffer holds twice its limit. */

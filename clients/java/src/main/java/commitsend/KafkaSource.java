@@ -71,6 +71,11 @@ public final class KafkaSource extends Source {
   }
 
   @Override
+  String kind() {
+    return "kafka";
+  }
+
+  @Override
   List<String> topics() {
     return topics;
   }

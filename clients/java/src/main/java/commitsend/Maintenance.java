@@ -14,7 +14,14 @@ final class Maintenance {
   private static final int PRUNE_BATCH = 10_000;
   private static final Duration STOP_TIMEOUT = Duration.ofSeconds(5);
 
+  /** A paused consumer reports this often, to learn of a resume. */
+  private static final long PAUSED_REPORT_MILLIS = 1500;
+
+  /** {@code response} is null on an older schema. */
+  private record Heartbeat(boolean careful, String response) {}
+
   final Queue queue;
+  private final Reporter reporter;
   private final State state;
   private final Settings settings;
   private final ConsumerDatabase database;
@@ -23,7 +30,8 @@ final class Maintenance {
   private boolean started;
   private boolean signedOff;
 
-  Maintenance(State state) {
+  Maintenance(State state, Reporter reporter) {
+    this.reporter = reporter;
     this.state = state;
     settings = state.settings;
     database = state.database;
@@ -58,6 +66,8 @@ final class Maintenance {
     state.stop.whenSet(() -> timer.execute(this::announceShutdown));
     long interval = Math.max(1, Backoff.millis(settings.reportInterval()));
     timer.scheduleWithFixedDelay(this::report, interval, interval, TimeUnit.MILLISECONDS);
+    timer.scheduleWithFixedDelay(
+        this::reportIfPaused, PAUSED_REPORT_MILLIS, PAUSED_REPORT_MILLIS, TimeUnit.MILLISECONDS);
     queue.start();
     if (settings.retention() != null) {
       timer.execute(this::prune);
@@ -108,6 +118,12 @@ final class Maintenance {
     }
   }
 
+  private void reportIfPaused() {
+    if (state.paused) {
+      report();
+    }
+  }
+
   private void report() {
     if (database.isUnavailable() || state.stop.isSet()) {
       return;
@@ -153,16 +169,23 @@ final class Maintenance {
   private void heartbeat(String event, boolean withBacklog) throws SQLException {
     long lost = unreportedLoss.get();
     Instant oldest = state.scheduler.oldest();
-    state.careful =
+    InboxFunctions functions = database.functions;
+    Heartbeat result =
         database.query(
             tx -> {
               if (withBacklog) {
                 Instant since = oldest != null ? oldest : state.unreadableSince;
-                database.functions.report(tx, since, state.waiting);
+                functions.report(tx, since, state.waiting);
               }
-              return database.functions.heartbeat(tx, event, lost);
+              boolean careful = functions.heartbeat(tx, event, lost);
+              return new Heartbeat(
+                  careful, functions.hasRuns ? functions.runReport(tx, reporter.write()) : null);
             });
+    state.careful = result.careful;
     unreportedLoss.addAndGet(-lost);
+    if (result.response != null) {
+      reporter.accept(result.response);
+    }
   }
 
   /** Deletes one batch, so that reports run between batches. */

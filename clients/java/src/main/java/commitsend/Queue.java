@@ -194,7 +194,9 @@ final class Queue {
 
   /** Returns the number of rows to ask for. */
   private int room() {
-    return state.stop.isSet() ? 0 : state.scheduler.window.room(state.scheduler.held());
+    return state.stop.isSet() || state.scheduler.isSuspended()
+        ? 0
+        : state.scheduler.window.room(state.scheduler.held());
   }
 
   private long now() {

@@ -37,6 +37,7 @@ import javax.net.ssl.TrustManagerFactory;
 /** Consumes a queue, and reconnects when the channel is lost. */
 final class RabbitMqReader {
   private static final int CLOSE_TIMEOUT_MILLIS = 3000;
+  private static final long POLL_MILLIS = 100;
 
   /** The broker's own maximum. A lower limit would drop the connection at every redelivery. */
   private static final int MAX_BODY_BYTES = 512 << 20;
@@ -84,7 +85,13 @@ final class RabbitMqReader {
   void run() throws Exception {
     while (!state.stop.isSet()) {
       try {
-        consume();
+        if (state.scheduler.isSuspended()) {
+          state.sourceAvailable();
+          state.sourceFetched();
+          Thread.sleep(POLL_MILLIS);
+        } else {
+          consume();
+        }
       } catch (IOException | TimeoutException | ShutdownSignalException e) {
         if (Errors.causes(e).anyMatch(RabbitMqReader::isDenied)) {
           throw e;
@@ -116,14 +123,15 @@ final class RabbitMqReader {
           queue, false, (tag, delivery) -> deliveries.add(delivery), tag -> cancelled.set(true));
       state.sourceAvailable();
       long subscribed = System.nanoTime();
-      while (!state.stop.isSet()) {
+      // Messages held during a pause would reach the consumer timeout, and then the delivery limit.
+      while (!state.stop.isSet() && !state.scheduler.isSuspendedAndIdle()) {
         if (!channel.isOpen()) {
           throw channel.getCloseReason();
         }
         if (cancelled.get()) {
           throw new IOException("the broker cancelled the subscription");
         }
-        Delivery first = deliveries.poll(100, TimeUnit.MILLISECONDS);
+        Delivery first = deliveries.poll(POLL_MILLIS, TimeUnit.MILLISECONDS);
         if (first != null) {
           var arrived = new ArrayList<>(List.of(first));
           deliveries.drainTo(arrived);
@@ -133,7 +141,9 @@ final class RabbitMqReader {
           state.sourceFetched();
         }
       }
-      state.workers.drain();
+      if (state.stop.isSet()) {
+        state.workers.drain();
+      }
       // Closing the channel first makes the broker process the last acknowledgements.
       channel.abort();
     } finally {

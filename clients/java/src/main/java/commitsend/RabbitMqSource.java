@@ -2,6 +2,7 @@ package commitsend;
 
 import com.rabbitmq.client.ConnectionFactory;
 import java.nio.charset.StandardCharsets;
+import java.util.List;
 import java.util.Objects;
 import java.util.Set;
 import java.util.function.Consumer;
@@ -75,6 +76,16 @@ public final class RabbitMqSource extends Source {
     return inboxUrl != null
         ? this
         : new RabbitMqSource(url, queue, prefetch, this.customizer.andThen(customizer));
+  }
+
+  @Override
+  String kind() {
+    return "rabbitmq";
+  }
+
+  @Override
+  List<String> names() {
+    return queue == null ? List.of() : List.of(queue);
   }
 
   @Override

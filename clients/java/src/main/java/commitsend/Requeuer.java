@@ -88,8 +88,7 @@ final class Requeuer {
       if (!UNTRANSLATABLE_CHARACTER.equals(e.getSQLState())) {
         throw e;
       }
-      return database.queryWithPermit(
-          tx -> List.of(database.functions.defer(tx, jobs.get(0), true)));
+      return database.queryWithPermit(tx -> List.of(requeue(tx, jobs.get(0), true)));
     }
   }
 
@@ -106,9 +105,19 @@ final class Requeuer {
       if (job != first && !shares) {
         break;
       }
-      results.add(database.functions.defer(tx, job, false));
+      results.add(requeue(tx, job, false));
     }
     return results;
+  }
+
+  private Deferred requeue(Connection tx, Job job, boolean ascii) throws SQLException {
+    Deferred result = database.functions.defer(tx, job, ascii);
+    if (database.functions.hasRuns
+        && job.deferral.cause() != null
+        && !result.outcome().equals("done")) {
+      database.functions.recordFailure(tx, job, ascii);
+    }
+    return result;
   }
 
   /** In the queue, a key has one lane for each store. */
@@ -131,8 +140,10 @@ final class Requeuer {
         job.dueIn = reason.awaitsOtherProcess() ? null : reason.retry();
         if (reason.retry() != null && reason.usesAttempt()) {
           settings.metrics().add(Count.RETRIES, 1);
-          settings.warn(
-              "attempt %d at %s failed: %s".formatted(result.attempts(), message, reason.error()));
+          settings.warnWithTrace(
+              "attempt %d at %s (type %s) failed: %s"
+                  .formatted(result.attempts(), message, message.type(), reason.error()),
+              reason.cause());
         }
       }
       default -> {
@@ -147,8 +158,9 @@ final class Requeuer {
   private void reportDeadLetter(DeadLetter letter, Throwable cause) {
     settings.metrics().add(Count.DEAD, 1);
     settings.error(
-        "%s was dead-lettered at attempt %d: %s"
-            .formatted(letter.message(), letter.attempts(), letter.error()),
+        "%s (type %s) was dead-lettered at attempt %d: %s"
+            .formatted(
+                letter.message(), letter.message().type(), letter.attempts(), letter.error()),
         cause);
     try {
       settings.onDeadLetter().accept(letter);

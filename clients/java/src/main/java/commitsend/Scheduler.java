@@ -37,6 +37,7 @@ final class Scheduler {
   private long deferredBytes;
   private volatile Held held = new Held(0, 0, 0, false);
   private boolean finishedAny;
+  private volatile boolean suspended;
 
   /** When the last successful fetch began. */
   private long renewedNanos = System.nanoTime();
@@ -77,6 +78,22 @@ final class Scheduler {
     submit(jobs);
   }
 
+  /** While it is suspended, it starts no job, and gives back those of the queue. */
+  synchronized void suspend(boolean value) {
+    if (suspended != value) {
+      suspended = value;
+      changed();
+    }
+  }
+
+  boolean isSuspended() {
+    return suspended;
+  }
+
+  synchronized boolean isSuspendedAndIdle() {
+    return suspended && lines.running() == 0;
+  }
+
   /** Takes no lock. */
   Held held() {
     return held;
@@ -105,7 +122,7 @@ final class Scheduler {
     long now = System.nanoTime();
     for (String key : List.copyOf(heldLanes)) {
       Lane lane = lanes.get(key);
-      if (lost || stop.isSet()) {
+      if (lost || suspended || stop.isSet()) {
         lane.jobs.forEach(job -> job.revoked |= lost && job.running);
         dropLast(lane, job -> !job.hasUnstoredResult());
       } else if (now - lane.createdNanos >= GIVE_BACK_NANOS) {
@@ -133,9 +150,9 @@ final class Scheduler {
         .orElse(null);
   }
 
-  /** Returns whether a job has finished since the last call, or there is none. */
+  /** Returns whether a job has finished since the last call, or none could. */
   synchronized boolean takeProgress() {
-    boolean progress = finishedAny || lanes.isEmpty();
+    boolean progress = finishedAny || suspended || lanes.isEmpty();
     finishedAny = false;
     return progress;
   }
@@ -241,7 +258,7 @@ final class Scheduler {
   }
 
   private Line nextLine() {
-    return stop.isSet() ? null : lines.next(!isLeaseOlderThan(LEASE_FRESH_NANOS));
+    return suspended || stop.isSet() ? null : lines.next(!isLeaseOlderThan(LEASE_FRESH_NANOS));
   }
 
   /** A handler in a transaction does not depend on its lease, because its claim holds a lock. */

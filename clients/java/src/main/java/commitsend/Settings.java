@@ -8,7 +8,7 @@ import java.util.function.Consumer;
 
 /**
  * The options of a started consumer. It has one of the two handlers. {@code connections}, {@code
- * idHeader} and {@code retention} may be null.
+ * isolation}, {@code idHeader} and {@code retention} may be null.
  */
 record Settings(
     Inbox inbox,
@@ -16,6 +16,7 @@ record Settings(
     BatchDeliveryHandler deliveryHandler,
     int workers,
     Integer connections,
+    Isolation isolation,
     int batchSize,
     int maxAttempts,
     int maxPending,
@@ -66,6 +67,21 @@ record Settings(
 
   void warn(String problem, Throwable cause) {
     warn(problem + ": " + Errors.describe(cause));
+  }
+
+  void warnWithTrace(String problem, Throwable cause) {
+    log.write(Level.WARNING, subject() + ": " + problem, cause);
+  }
+
+  void logPause(boolean paused) {
+    if (paused) {
+      log.write(
+          Level.WARNING,
+          subject() + " is paused, and starts no handler until `outbox resume`",
+          null);
+    } else {
+      log.write(Level.INFO, subject() + " is resumed", null);
+    }
   }
 
   /** {@code cause} may be null. */

@@ -47,6 +47,16 @@ public abstract class Source {
    */
   abstract void read(State state) throws Exception;
 
+  /** Returns the broker's name in a report. */
+  String kind() {
+    return "other";
+  }
+
+  /** Returns the configured topics or queue. */
+  List<String> names() {
+    return topics();
+  }
+
   /** Returns the topics that it reads, as far as it knows them. */
   List<String> topics() {
     return List.of();

@@ -8,6 +8,7 @@ final class State {
   final Settings settings;
   final boolean hasBroker;
   final StopSignal stop = new StopSignal();
+  final Activity activity = new Activity();
   final ConsumerDatabase database;
   final Scheduler scheduler;
   final WorkerThreads workers;
@@ -15,6 +16,12 @@ final class State {
 
   /** A process crashed lately, so each attempt is recorded first. */
   volatile boolean careful;
+
+  /** An operator has paused the consumer. */
+  volatile boolean paused;
+
+  /** A thread waits for the consumer's end, which may keep the application from becoming ready. */
+  volatile boolean awaited;
 
   /** The first fetch has returned, or the source knows that it has nothing to read. */
   volatile boolean fetched;
@@ -27,11 +34,11 @@ final class State {
 
   private int failures;
 
-  State(Settings settings, boolean hasBroker) {
+  State(Settings settings, Source source) {
     this.settings = settings;
-    this.hasBroker = hasBroker;
+    hasBroker = source.inboxUrl == null;
     database = new ConsumerDatabase(settings, stop);
-    maintenance = new Maintenance(this);
+    maintenance = new Maintenance(this, new Reporter(this, source));
     var timer = Executors.newSingleThreadScheduledExecutor(settings.daemons("timer"));
     scheduler = new Scheduler(settings, stop, maintenance.queue, timer);
     workers = new WorkerThreads(this, timer);
@@ -40,6 +47,7 @@ final class State {
   /** Returns when the consumer has stopped. */
   void run(Source source) throws InterruptedException {
     try {
+      updateSuspension();
       maintenance.start();
       workers.start();
       if (!stop.isSet()) {
@@ -53,6 +61,11 @@ final class State {
     } finally {
       maintenance.stop();
     }
+  }
+
+  /** No handler starts during a pause, or while the application is not ready for it. */
+  synchronized void updateSuspension() {
+    scheduler.suspend(paused || !awaited && !settings.inbox().transactions.isApplicationReady());
   }
 
   ConsumerHealth health() {

@@ -142,10 +142,15 @@ final class Transaction {
   private void claim(Connection tx) throws SQLException {
     try {
       onMySql = MySql.is(tx);
+      if (settings.isolation() != null) {
+        settings.isolation().set(tx);
+      }
       claim = functions.claim(tx, jobs);
     } catch (SQLException e) {
       finish();
-      database.discard(tx);
+      if (!Errors.isConflict(e)) {
+        database.discard(tx);
+      }
       throw e;
     }
   }

@@ -13,6 +13,11 @@ public interface TransactionRunner {
     return DefaultJson.INSTANCE;
   }
 
+  /** Returns false while consumers must start no handler, as while Spring Boot creates beans. */
+  default boolean isApplicationReady() {
+    return true;
+  }
+
   /** Returns the pool whose size and use a consumer checks for its warnings, or null. */
   default DataSource monitoredPool() {
     return null;

@@ -13,11 +13,13 @@ final class Worker {
   final Requeuer requeuer;
   private final Settings settings;
   private final ConsumerDatabase database;
+  private final Activity activity;
   private final Completer completer;
   private final Failures failures;
   private final Set<Integer> loggedLimits = ConcurrentHashMap.newKeySet();
 
-  Worker(Settings settings, ConsumerDatabase database) {
+  Worker(Settings settings, ConsumerDatabase database, Activity activity) {
+    this.activity = activity;
     this.settings = settings;
     this.database = database;
     requeuer = new Requeuer(settings, database);
@@ -38,9 +40,17 @@ final class Worker {
   }
 
   void conclude(Attempt attempt) throws InterruptedException {
-    committed(attempt.jobs, attempt.verdicts());
+    long nanos = attempt.nanosPerMessage();
+    Map<Job, Verdict> verdicts = attempt.verdicts();
+    committed(attempt.jobs, verdicts);
     if (attempt.error != null) {
       failed(attempt);
+    }
+    for (Job job : attempt.handled) {
+      boolean applied = verdicts.get(job) == Verdict.APPLY;
+      if (applied || job.deferral != null && job.deferral.isFailedAttempt()) {
+        activity.record(job.envelope, applied, nanos);
+      }
     }
     requeuer.store(attempt.jobs);
   }

@@ -3,6 +3,8 @@ package commitsend;
 import commitsend.Lines.Batch;
 import java.time.Duration;
 import java.util.Arrays;
+import java.util.Comparator;
+import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
@@ -33,7 +35,7 @@ final class WorkerThreads {
   WorkerThreads(State state, ScheduledExecutorService timer) {
     this.state = state;
     this.timer = timer;
-    worker = new Worker(state.settings, state.database);
+    worker = new Worker(state.settings, state.database, state.activity);
     factory = state.settings.daemons("worker");
   }
 
@@ -66,6 +68,14 @@ final class WorkerThreads {
     terminating.forEach(Thread::start);
     join(terminating, TERMINATION_TIMEOUT);
     join(threads, CLEANUP_TIMEOUT);
+  }
+
+  /** Returns the running handlers, the oldest first. */
+  List<Attempt.Running> running() {
+    return attempts.keySet().stream()
+        .flatMap(attempt -> attempt.running().stream())
+        .sorted(Comparator.comparingLong(Attempt.Running::millis).reversed())
+        .toList();
   }
 
   /** Returns whether a handler waits in {@code System.exit} for the shutdown hooks. */
@@ -119,6 +129,7 @@ final class WorkerThreads {
 
   private void watch() {
     try {
+      state.updateSuspension();
       if (state.database.functions.hasQueue) {
         state.scheduler.giveBack();
       }

@@ -5,7 +5,10 @@ import commitsend.Jackson3Serializer;
 import commitsend.JsonSerializer;
 import commitsend.Outbox;
 import org.springframework.beans.factory.BeanFactory;
+import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.core.env.Environment;
+import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.annotation.TransactionManagementConfigurer;
 import org.springframework.util.ClassUtils;
 
 /** Creates the beans that depend on the application's mapper and properties. */
@@ -19,6 +22,20 @@ final class Beans {
       serializer = Jackson2.find(beans);
     }
     return serializer != null ? serializer : JsonSerializer.standard();
+  }
+
+  /** Among several managers without a primary one, takes the one that @Transactional uses. */
+  static PlatformTransactionManager transactionManager(
+      ObjectProvider<PlatformTransactionManager> managers, BeanFactory beans) {
+    if (managers.getIfUnique() == null) {
+      var configurer = beans.getBeanProvider(TransactionManagementConfigurer.class).getIfUnique();
+      if (configurer != null
+          && configurer.annotationDrivenTransactionManager()
+              instanceof PlatformTransactionManager chosen) {
+        return chosen;
+      }
+    }
+    return managers.getObject();
   }
 
   static Outbox outbox(JsonSerializer serializer, Environment environment) {

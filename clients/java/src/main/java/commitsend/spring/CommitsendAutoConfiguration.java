@@ -12,6 +12,7 @@ import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
 import org.springframework.boot.sql.init.dependency.DependsOnDatabaseInitialization;
+import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Lazy;
 import org.springframework.core.env.Environment;
@@ -55,17 +56,30 @@ public final class CommitsendAutoConfiguration {
     return new StartupMigration(outbox, dataSource);
   }
 
-  /** A consumer starts when its bean is created, so migrations must have run by then. */
+  /**
+   * A consumer connects when its bean is created, so migrations must have run by then. Its handlers
+   * wait for the whole context: Spring registers {@code @EventListener} methods last.
+   */
   @Bean
   @ConditionalOnMissingBean
   @DependsOnDatabaseInitialization
   TransactionRunner commitsendTransactions(
       DataSource dataSource,
-      PlatformTransactionManager manager,
+      ObjectProvider<PlatformTransactionManager> manager,
+      ConfigurableApplicationContext context,
       ObjectProvider<JsonSerializer> serializer,
       ObjectProvider<StartupMigration> migration) {
     migration.getIfAvailable();
     return new SpringTransactions(
-        dataSource, manager, serializer.getIfUnique(JsonSerializer::standard));
+        dataSource,
+        Beans.transactionManager(manager, context),
+        serializer.getIfUnique(JsonSerializer::standard),
+        context::isRunning);
+  }
+
+  @Bean
+  @Lazy(false)
+  ConsumerShutdown commitsendShutdown(ConfigurableApplicationContext context) {
+    return new ConsumerShutdown(context);
   }
 }

@@ -8,6 +8,7 @@ import java.sql.Connection;
 import java.sql.SQLException;
 import java.sql.Statement;
 import java.util.Objects;
+import java.util.function.BooleanSupplier;
 import javax.sql.DataSource;
 import org.springframework.jdbc.datasource.DataSourceUtils;
 import org.springframework.jdbc.datasource.TransactionAwareDataSourceProxy;
@@ -28,6 +29,7 @@ public final class SpringTransactions implements TransactionRunner {
   private final PlatformTransactionManager manager;
   private final BoundTransaction transaction;
   private final JsonSerializer serializer;
+  private final BooleanSupplier ready;
 
   /** {@code dataSource} must be the one that {@code manager} uses. */
   public SpringTransactions(DataSource dataSource, PlatformTransactionManager manager) {
@@ -37,6 +39,15 @@ public final class SpringTransactions implements TransactionRunner {
   /** Also sets the serializer for the typed handlers of consumers that use these transactions. */
   public SpringTransactions(
       DataSource dataSource, PlatformTransactionManager manager, JsonSerializer serializer) {
+    this(dataSource, manager, serializer, () -> true);
+  }
+
+  SpringTransactions(
+      DataSource dataSource,
+      PlatformTransactionManager manager,
+      JsonSerializer serializer,
+      BooleanSupplier ready) {
+    this.ready = ready;
     this.serializer = Objects.requireNonNull(serializer, "serializer");
     this.dataSource = target(dataSource);
     this.manager = Objects.requireNonNull(manager, "manager");
@@ -48,6 +59,11 @@ public final class SpringTransactions implements TransactionRunner {
     return dataSource instanceof TransactionAwareDataSourceProxy proxy
         ? proxy.getTargetDataSource()
         : Objects.requireNonNull(dataSource, "dataSource");
+  }
+
+  @Override
+  public boolean isApplicationReady() {
+    return ready.getAsBoolean();
   }
 
   @Override
