@@ -41,7 +41,9 @@ const FAULTS: &[(Rule, Fault)] = &[
     (Rule::Delayed, |t| delay(t, 11_000)),
     (Rule::DelayedAfterRing, |t| delay(t, 600)),
     (Rule::DelayedAfterTraffic, |t| {
-        t.connections.retain(|c| c.store == 0 && !c.is_visit);
+        let owner = t.publishes[0].process;
+        t.connections
+            .retain(|c| c.store == 0 && !c.is_visit && c.process == owner);
         t.connections.truncate(1);
         delay(t, 9_000);
     }),

@@ -94,8 +94,10 @@ impl Judge<'_> {
     /// Returns when the owner of `store` last sent a message, if that was in its latest wake before
     /// `at`.
     fn last_traffic(&self, store: usize, at: Millis) -> Option<Millis> {
-        let mut connections = self.trace.connections.iter();
-        let wake = connections.rfind(|c| !c.is_visit && c.store == store && c.from <= at)?;
+        let connections = self.trace.connections.iter();
+        let wakes = connections.filter(|c| !c.is_visit && c.store == store && c.from <= at);
+        // Relays that start together may both wake a store. The owner is the one that stays.
+        let wake = wakes.max_by_key(|wake| wake.until)?;
         let mut publishes = self.trace.publishes.iter();
         let last = publishes.rfind(|p| p.store == store && p.from <= at && !p.stored.is_empty())?;
         // A relay that gets a wake-up notification delivers for the owner, which then does not see
@@ -105,7 +107,7 @@ impl Judge<'_> {
             m.store == store && m.rings == Some(wake.process.relay) && before.contains(&m.ends)
         };
         let is_owner = self.plan.relays == 1 || !self.plan.messages.iter().any(is_rung);
-        (is_owner && wake.from <= last.from).then_some(last.from)
+        (is_owner && wake.process == last.process && wake.from <= last.from).then_some(last.from)
     }
 
     /// Returns how long the other stores of the server may have kept its slots. Each store that was
