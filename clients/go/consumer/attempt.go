@@ -15,11 +15,19 @@ const minStatementTimeout = time.Minute
 // The search for a message that kills the process logs each suspect limit once in this time.
 const searchLogInterval = 15 * time.Minute
 
+// The jobs of a paused consumer check this often whether it is resumed.
+const resumePoll = 500 * time.Millisecond
+
 // attempt runs the handler once for jobs. Afterwards each is finished, has a deferral, or stays in
 // its lane to be tried again. It returns whether the handler ran.
 func (s *state) attempt(jobs []*job, c class) bool {
 	recorded := c.alone || c.suspectLimit > 0 || s.careful.Load()
 	switch {
+	case s.activity.isPaused():
+		for _, j := range jobs {
+			j.pause = resumePoll
+		}
+		return false
 	case s.running.Err() != nil || recorded && !s.record(jobs, c):
 		return false
 	case s.withoutTransaction:
@@ -49,7 +57,7 @@ func (s *state) record(jobs []*job, c class) bool {
 
 func (s *state) attemptInTransaction(jobs []*job, recorded bool) bool {
 	ctx, cancel := s.statementContext()
-	claim, err := s.store.Claim(ctx, recordsOf(jobs), recorded, s.HandlerTimeout)
+	claim, err := s.store.Claim(ctx, recordsOf(jobs), recorded, s.HandlerTimeout, s.Isolation)
 	cancel()
 	if err != nil {
 		s.stall(jobs, err)
@@ -57,10 +65,12 @@ func (s *state) attemptInTransaction(jobs []*job, recorded bool) bool {
 	}
 	claimed := toApply(jobs, claim.Verdicts)
 	if len(claimed) > 0 {
-		messages := messagesOf(claimed)
+		messages, end := messagesOf(claimed), s.activity.start(claimed)
 		err = s.call("handler", func(ctx context.Context) error {
-			return s.handler(ctx, s.handlerTx(ctx, claim.Native()), messages)
+			tx := s.handlerTx(ctx, claim.Native())
+			return s.handler(store.WithTx(ctx, tx), tx, messages)
 		})
+		end()
 	}
 	if failure := s.finish(claim, err); failure == nil {
 		s.committed(jobs, claim.Verdicts)

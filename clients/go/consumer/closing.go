@@ -70,7 +70,7 @@ func (d *delivery) begin(ctx context.Context) (*store.Attempt, error) {
 }
 
 func (d *delivery) claim(ctx context.Context) (*store.Attempt, error) {
-	claim, err := d.store.Claim(d.limit, recordsOf(d.jobs), d.kind.recorded, d.HandlerTimeout)
+	claim, err := d.store.Claim(d.limit, recordsOf(d.jobs), d.kind.recorded, d.HandlerTimeout, d.Isolation)
 	if err != nil {
 		return nil, err
 	}

@@ -2,6 +2,7 @@ package consumer
 
 import (
 	"context"
+	"database/sql"
 
 	"commitsend/internal/source"
 	"commitsend/internal/store"
@@ -29,7 +30,7 @@ func (d *delivery) complete() outcome {
 func (d *delivery) commitClaim(records []*store.Record) ([]store.Verdict, error) {
 	ctx, cancel := context.WithTimeout(d.connected, minStatementTimeout)
 	defer cancel()
-	claim, err := d.store.Claim(ctx, records, d.kind.recorded, minStatementTimeout)
+	claim, err := d.store.Claim(ctx, records, d.kind.recorded, minStatementTimeout, sql.LevelReadCommitted)
 	if err != nil {
 		return nil, err
 	}

@@ -2,6 +2,7 @@ package consumer
 
 import (
 	"cmp"
+	"database/sql"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -83,6 +84,10 @@ type Config struct {
 	Connections int
 	// OnUnknownType is [RetryUnknown], the default, or [DeadLetterUnknown].
 	OnUnknownType OnUnknownType
+	// Isolation is the level of handlers' transactions: sql.LevelReadCommitted, the default,
+	// sql.LevelRepeatableRead or sql.LevelSerializable. If it is set, a serialization failure or a
+	// deadlock uses no attempt.
+	Isolation sql.IsolationLevel
 }
 
 func (c Config) withDefaults(pool *store.Pool) (Config, error) {
@@ -101,6 +106,12 @@ func (c Config) withDefaults(pool *store.Pool) (Config, error) {
 	if c.OnUnknownType != RetryUnknown && c.OnUnknownType != DeadLetterUnknown {
 		return c, fmt.Errorf("commitsend: Config.OnUnknownType is %q, but must be %q or %q",
 			c.OnUnknownType, RetryUnknown, DeadLetterUnknown)
+	}
+	switch c.Isolation {
+	case sql.LevelDefault, sql.LevelReadCommitted, sql.LevelRepeatableRead, sql.LevelSerializable:
+	default:
+		return c, fmt.Errorf("commitsend: Config.Isolation is %v, which is not supported. "+
+			"Hint: use sql.LevelReadCommitted, sql.LevelRepeatableRead or sql.LevelSerializable", c.Isolation)
 	}
 	err := errors.Join(
 		setAlias("InitialBackoff", &c.InitialBackoff, "MinBackoff", c.MinBackoff),

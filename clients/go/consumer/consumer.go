@@ -5,6 +5,8 @@ package consumer
 
 import (
 	"context"
+	"fmt"
+	"reflect"
 
 	"commitsend/internal/source"
 	"commitsend/internal/store"
@@ -83,8 +85,20 @@ type Delivery[Tx any] store.Closing
 // that cause does not prevent the transaction, so that finished work is recorded if possible.
 func (d *Delivery[Tx]) Transaction(ctx context.Context, write func(ctx context.Context, tx Tx) error) error {
 	return (*store.Closing)(d).Transact(ctx, func(ctx context.Context, tx any) error {
-		return write(ctx, asTx[Tx](tx))
+		return write(store.WithTx(ctx, tx), asTx[Tx](tx))
 	})
+}
+
+// TxFrom returns the transaction of the handler or closing transaction that ctx comes from, and false
+// outside of one. It panics if that is not a Tx, because a write beside it could happen twice.
+func TxFrom[Tx any](ctx context.Context) (Tx, bool) {
+	found := store.TxFrom(ctx)
+	tx, ok := found.(Tx)
+	if !ok && found != nil {
+		panic(fmt.Sprintf("commitsend: the handler's transaction is a %T, not a %v. "+
+			"Hint: create the inbox with the driver that your services use", found, reflect.TypeFor[Tx]()))
+	}
+	return tx, ok
 }
 
 func asBatch[Tx any](handler Handler[Tx]) BatchHandler[Tx] {
@@ -92,6 +106,7 @@ func asBatch[Tx any](handler Handler[Tx]) BatchHandler[Tx] {
 		return nil
 	}
 	return func(ctx context.Context, tx Tx, messages []Message) error {
+		noteHandler(ctx, handler)
 		return handler(tracehook.Extract(ctx, messages[0].Headers), tx, messages[0])
 	}
 }
@@ -101,6 +116,7 @@ func untyped[Tx any](handler BatchHandler[Tx], convert func(any) Tx) BatchHandle
 		return nil
 	}
 	return func(ctx context.Context, tx any, messages []Message) error {
+		noteHandler(ctx, handler)
 		return handler(ctx, convert(tx), messages)
 	}
 }

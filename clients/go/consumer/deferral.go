@@ -96,7 +96,10 @@ func (s *state) requeue(jobs []*job) bool {
 
 // requeued acts on a deferral's outcome, and returns whether the job is finished.
 func (s *state) requeued(j *job, result store.Deferred) bool {
-	log := s.Logger.With("id", j.Message.ID, "topic", j.Message.Topic)
+	log := s.Logger.With("id", j.Message.ID, "topic", j.Message.Topic, "type", Message(j.Message).Type())
+	if trace := store.TraceOf(j.deferral.Err); trace != "" {
+		log = log.With("stack", trace)
+	}
 	if result.Outcome == store.OutcomeFull {
 		if j.pauses == 0 {
 			log.Warn("handler failed while MaxPending messages are retrying; the message waits in memory",

@@ -80,6 +80,7 @@ func (d *delivery) peek(jobs []*job) ([]store.Verdict, error) {
 func (d *delivery) run() outcome {
 	d.closed = make(chan outcome, 1)
 	closing, messages := store.NewClosing(d.transact), messagesOf(d.jobs)
+	end := d.activity.start(d.jobs)
 	err := d.call("handler", func(ctx context.Context) error {
 		d.limit = ctx
 		ctx, cancel := context.WithCancelCause(ctx)
@@ -91,6 +92,7 @@ func (d *delivery) run() outcome {
 		}
 		return d.handler(ctx, closing, messages)
 	})
+	end()
 	if !closing.Seal() {
 		if err != nil {
 			return outcome{failure: &store.Failure{Err: err}}

@@ -28,7 +28,11 @@ func (s *state) failed(claimed []*job, failure *store.Failure) {
 			j.suspectedCommit = failure
 		}
 	}
+	if len(claimed) == 1 {
+		s.activity.count(claimed[0], false)
+	}
 	unknownType := s.OnUnknownType == RetryUnknown && isUnknownType(failure.Err)
+	conflict := store.IsConflict(failure.Err) && !source.IsPermanent(failure.Err)
 	age := time.Since(claimed[0].Message.Time)
 	switch postponement := source.PostponementOf(failure.Err); {
 	case s.transactions.Err() != nil:
@@ -39,6 +43,11 @@ func (s *state) failed(claimed []*job, failure *store.Failure) {
 		}
 	case postponement != nil:
 		s.postpone(claimed, failure, s.boundDelay(claimed[0], postponement))
+	case conflict && s.Isolation != 0:
+		s.postpone(claimed, failure, &source.Postponement{Delay: source.OutageBackoff(1)})
+	case conflict && len(claimed) == 1 && claimed[0].Attempts+1 >= s.MaxAttempts:
+		// Another transaction is no reason for a dead letter.
+		s.postpone(claimed, failure, &source.Postponement{Delay: s.backoff(claimed[0])})
 	case unknownType && len(claimed) > 1:
 		split(claimed)
 	case unknownType && age.Abs() <= deployDuration:
@@ -77,7 +86,7 @@ func (s *state) backoff(j *job) time.Duration {
 
 // stall makes jobs wait after an error that no handler has caused.
 func (s *state) stall(jobs []*job, err error) {
-	if s.transactions.Err() == nil {
+	if s.transactions.Err() == nil && !store.IsConflict(err) {
 		s.Logger.Warn("cannot start a transaction; no attempt is used", "id", jobs[0].Message.ID, "error", err)
 	}
 	waitAll(jobs)

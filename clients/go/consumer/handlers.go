@@ -36,6 +36,7 @@ func On[Tx, Event any](
 		panic(fmt.Sprintf("commitsend: the handler of event type %q is nil. Hint: call Ignore", eventType))
 	}
 	table.add(eventType, func(ctx context.Context, tx Tx, m Message) error {
+		noteHandler(ctx, handler)
 		event, err := decode[Event](m)
 		if err != nil {
 			return Permanent(fmt.Errorf(
@@ -67,6 +68,7 @@ func (h *Handlers[Tx]) Handle(ctx context.Context, tx Tx, message Message) error
 		return handler(ctx, tx, message)
 	}
 	if h.otherwise != nil {
+		noteHandler(ctx, h.otherwise)
 		return h.otherwise(ctx, tx, message)
 	}
 	return &UnknownTypeError{message.Type()}

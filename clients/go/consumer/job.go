@@ -35,6 +35,8 @@ type job struct {
 	// pauses counts the failures that used no attempt. pause is the wait after the last one.
 	pauses int
 	pause  time.Duration
+	// spent is its share of the last handler's time.
+	spent time.Duration
 	// finished removes the job from its lane. blocks removes the jobs after it too.
 	finished, blocks bool
 }

@@ -2,7 +2,11 @@ package consumer
 
 import (
 	"context"
+	"fmt"
+	"slices"
+	"strings"
 	"time"
+	"unicode"
 
 	"commitsend/internal/metrichook"
 	"commitsend/internal/source"
@@ -14,6 +18,8 @@ const (
 	// older schema after a minute.
 	maxHeartbeatInterval = 20 * time.Second
 	pruneInterval        = time.Hour
+	// A paused consumer learns of a resume from its heartbeats.
+	pausedInterval = time.Second
 )
 
 func (s *state) reportStart() error {
@@ -22,12 +28,12 @@ func (s *state) reportStart() error {
 
 func (s *state) report(session source.Session) {
 	reported := time.Now()
-	for s.reportNow.wait(s.running, s.store.HeartbeatInterval) && s.awaitDatabase() {
+	for s.reportNow.wait(s.running, s.heartbeatInterval()) && s.awaitDatabase() {
 		event := "alive"
 		var backlog *store.Backlog
 		if s.Health.fetched.Load() {
 			oldest, progressed := s.scheduler.progress()
-			if progressed {
+			if progressed || s.activity.isPaused() {
 				event = "progress"
 			}
 			if time.Since(reported) >= s.ReportInterval {
@@ -40,6 +46,13 @@ func (s *state) report(session source.Session) {
 			s.maintenanceFailed("cannot report progress", err)
 		}
 	}
+}
+
+func (s *state) heartbeatInterval() time.Duration {
+	if s.activity.isPaused() {
+		return min(s.store.HeartbeatInterval, pausedInterval)
+	}
+	return s.store.HeartbeatInterval
 }
 
 // reportStopping announces a shutdown, so that a kill during it does not count as a crash. working
@@ -67,13 +80,37 @@ func (s *state) signOff() {
 
 func (s *state) heartbeat(ctx context.Context, event string, backlog *store.Backlog) error {
 	lost := s.lost.Swap(0)
-	careful, err := s.store.Heartbeat(ctx, event, lost, backlog)
+	careful, response, err := s.store.Heartbeat(ctx, event, lost, backlog, s.activity.report(s.Workers))
+	if rejected := err; rejected != nil && s.store.HasRuns {
+		// Without heartbeats, other processes would take this one for crashed.
+		if careful, response, err = s.store.Heartbeat(ctx, event, lost, backlog, nil); err == nil {
+			s.warnRarely("cannot report the handlers' activity", "error", rejected)
+		}
+	}
 	if err != nil {
 		s.lost.Add(lost)
 		return err
 	}
 	s.careful.Store(careful)
+	if response != nil {
+		s.logChanges(s.activity.receive(*response), *response)
+	}
 	return nil
+}
+
+func (s *state) logChanges(before, now store.Response) {
+	for _, warning := range now.Warnings {
+		if !slices.Contains(before.Warnings, warning) {
+			// It can quote a broker's topic, and slog's default handler escapes only attributes.
+			s.Logger.Warn(strings.Join(strings.FieldsFunc(warning, unicode.IsControl), " "))
+		}
+	}
+	if now.Paused && !before.Paused {
+		s.Logger.Warn(fmt.Sprintf("consumer %q is paused. Hint: run `outbox resume` with its name", s.Name))
+	} else if before.Paused && !now.Paused {
+		s.Logger.Info(fmt.Sprintf("consumer %q is resumed", s.Name))
+		s.pollNow()
+	}
 }
 
 func (s *state) reportLoss(offsets int64) {

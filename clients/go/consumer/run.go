@@ -43,6 +43,7 @@ func run[Tx any](
 	defer s.stop()
 	defer s.disconnect()
 	s.handler = handler
+	s.activity.source, s.activity.topics = source.Describe(from)
 	s.handlerTx = func(ctx context.Context, native any) any { return store.HandlerTx(ctx, inbox, native) }
 	if pool != nil {
 		s.checkPoolSize(pool)

@@ -21,6 +21,7 @@ type state struct {
 	handler   BatchHandler[any]
 	handlerTx func(ctx context.Context, native any) any
 	scheduler *scheduler
+	activity  activity
 	metrics   metrichook.Recorder
 	hasBroker bool
 
@@ -62,6 +63,7 @@ func newState(ctx context.Context, config Config, m mode, hasBroker bool) *state
 	s := &state{
 		Config: config, mode: m, hasBroker: hasBroker,
 		metrics: metrichook.New(config.Name), reportNow: newSignal(),
+		activity: activity{running: map[*job]runningHandler{}, types: map[typeKey]typeTotals{}},
 	}
 	if !m.batches {
 		s.BatchSize = 1

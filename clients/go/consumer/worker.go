@@ -85,6 +85,7 @@ func (s *state) committed(jobs []*job, verdicts []store.Verdict) {
 			}
 			continue
 		case verdicts[i] == store.Apply:
+			s.activity.count(j, true)
 			if applied++; applied == 1 || j.Message.Time.Before(oldest) {
 				oldest = j.Message.Time
 			}

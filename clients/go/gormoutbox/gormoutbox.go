@@ -110,6 +110,19 @@ func Join(ctx context.Context, db *gorm.DB, tx *sql.Tx) *gorm.DB {
 	return gormdb.Join(ctx, db, tx)
 }
 
+// WithContext replaces db.WithContext(ctx) in the application's own services. With a handler's
+// context, the session runs in the handler's transaction. db must be the inbox's database.
+func WithContext(ctx context.Context, db *gorm.DB) *gorm.DB {
+	// A session with a context has its own copy of the statement.
+	session := db.WithContext(ctx)
+	if tx, ok := store.TxFrom(ctx).(*sql.Tx); ok {
+		session.Statement.ConnPool = tx
+	} else if tx, ok := consumer.TxFrom[*gorm.DB](ctx); ok {
+		session.Statement.ConnPool = tx.Statement.ConnPool
+	}
+	return session
+}
+
 func optionsOf(db *gorm.DB) []commitsend.Option {
 	if schema, ok := db.Plugins[Schema("").Name()].(Schema); ok {
 		return []commitsend.Option{commitsend.WithSchema(string(schema))}

@@ -7,6 +7,7 @@ import (
 	"gorm.io/gorm"
 
 	"commitsend/internal/gormdb"
+	"commitsend/internal/schema"
 	"commitsend/internal/store"
 	"commitsend/mysqloutbox"
 	"commitsend/sqloutbox"
@@ -33,4 +34,17 @@ func Migrate(ctx context.Context, db *gorm.DB) error {
 			"Hint: run `outbox migrate --schema NAME`", dialect)
 	}
 	return sqloutbox.Migrate(ctx, gormdb.Pool(db))
+}
+
+// MigrateAtLeast is [Migrate] for a migration that names the schema version that the application
+// needs. It fails before any change if this module's schema is older.
+func MigrateAtLeast(ctx context.Context, db *gorm.DB, version int) error {
+	script := schema.Postgres
+	if db != nil && db.Dialector.Name() == "mysql" {
+		script = schema.MySQL
+	}
+	if err := schema.Require(script, version); err != nil {
+		return err
+	}
+	return Migrate(ctx, db)
 }

@@ -33,7 +33,7 @@ var urlOptions = []string{
 // the isolation level, offset commits and the rebalance callbacks itself.
 func NewSource(url string, topics []string, opts ...kgo.Opt) (*consumer.Source, error) {
 	if inbox := source.Inbox(url); inbox != nil {
-		return inbox, nil
+		return source.Label(inbox, "inbox", topics...), nil
 	}
 	if len(topics) == 0 || slices.Contains(topics, "") {
 		return nil, errors.New("commitsend: a Kafka source requires topics with non-empty names")
@@ -50,9 +50,10 @@ func NewSource(url string, topics []string, opts ...kgo.Opt) (*consumer.Source, 
 		kgo.MetadataMaxAge(30 * time.Second),
 	}
 	all := slices.Concat(defaults, connection, opts, []kgo.Opt{kgo.ConsumeTopics(topics...)})
-	return source.New(func(settings source.Settings) (source.Session, error) {
+	from := source.New(func(settings source.Settings) (source.Session, error) {
 		return open(settings, all)
-	}), nil
+	})
+	return source.Label(from, "kafka", topics...), nil
 }
 
 func connectionOptions(url string) ([]kgo.Opt, error) {

@@ -30,6 +30,15 @@ func Migrate(ctx context.Context, db Execer) error {
 	return store.Migrate(ctx, db, func() error { return migrate(ctx, db) })
 }
 
+// MigrateAtLeast is [Migrate] for a migration that names the schema version that the application
+// needs. It fails before any change if this module's schema is older.
+func MigrateAtLeast(ctx context.Context, db Execer, version int) error {
+	if err := schema.Require(schema.MySQL, version); err != nil {
+		return err
+	}
+	return Migrate(ctx, db)
+}
+
 func migrate(ctx context.Context, db Execer) (err error) {
 	switch session := db.(type) {
 	case *sql.Conn, Tx:
@@ -90,11 +99,7 @@ func cleanUp(ctx context.Context, db Execer, statement string, result *error) {
 }
 
 func isCurrent(ctx context.Context, db Execer) (bool, error) {
-	var wanted, installed, routines int
-	_, version, _ := strings.Cut(schema.MySQL, "version ")
-	if _, err := fmt.Sscanf(version, "%d.", &wanted); err != nil {
-		return false, err
-	}
+	var installed, routines int
 	err := db.QueryRowContext(ctx, `select coalesce(max(version), 0), (
 		select count(*) from information_schema.routines
 		where routine_schema = database() and routine_name = 'outbox_enqueue_bytes'
@@ -102,5 +107,5 @@ func isCurrent(ctx context.Context, db Execer) (bool, error) {
 	if store.MySQLNumber(err) == noSuchTable {
 		return false, nil
 	}
-	return installed >= wanted && routines > 0, err
+	return installed >= schema.Version(schema.MySQL) && routines > 0, err
 }

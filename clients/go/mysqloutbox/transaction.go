@@ -26,8 +26,8 @@ type transaction struct {
 
 func newDriver(pool store.SQLPool) store.Driver {
 	return store.Driver{
-		Begin: func(ctx context.Context, use store.Use) (store.Transaction, error) {
-			return begin(ctx, pool, use)
+		Begin: func(ctx context.Context, use store.Use, level sql.IsolationLevel) (store.Transaction, error) {
+			return begin(ctx, pool, use, level)
 		},
 		Adapt: func(_ context.Context, reserve bool) (store.Driver, error) {
 			return newDriver(store.NewSQLPool(pool.DB, reserve)), nil
@@ -36,8 +36,8 @@ func newDriver(pool store.SQLPool) store.Driver {
 	}
 }
 
-func begin(ctx context.Context, pool store.SQLPool, use store.Use) (store.Transaction, error) {
-	inner, err := store.BeginSQL(ctx, pool, use)
+func begin(ctx context.Context, pool store.SQLPool, use store.Use, level sql.IsolationLevel) (store.Transaction, error) {
+	inner, err := store.BeginSQL(ctx, pool, use, level)
 	if err != nil {
 		return store.Transaction{}, err
 	}

@@ -146,7 +146,7 @@ func (o *Outbox[Tx]) deliver(ctx context.Context, s *subscriber, batch []store.S
 func (o *Outbox[Tx]) inTransaction(handler consumer.BatchHandler[Tx]) attempt {
 	return func(ctx context.Context, messages []consumer.Message, crash error) error {
 		return o.transact(ctx, func(ctx context.Context, tx Tx) error {
-			return cmp.Or(handler(ctx, tx, messages), crash)
+			return cmp.Or(handler(store.WithTx(ctx, tx), tx, messages), crash)
 		})
 	}
 }

@@ -33,7 +33,7 @@ func RunHandler[Tx any](
 	for _, apply := range opts {
 		apply(&m)
 	}
-	return handler(tracehook.Extract(ctx, m.Headers), tx, m)
+	return handler(tracehook.Extract(store.WithTx(ctx, tx), m.Headers), tx, m)
 }
 
 // received returns a message as a consumer reads it from Kafka in the binary format.

@@ -2,6 +2,8 @@ package pgxoutbox
 
 import (
 	"context"
+	"database/sql"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -10,15 +12,17 @@ import (
 	"commitsend/internal/store"
 )
 
-var readCommitted = pgx.TxOptions{IsoLevel: pgx.ReadCommitted}
+func isoLevel(level sql.IsolationLevel) pgx.TxIsoLevel {
+	return pgx.TxIsoLevel(strings.ToLower(level.String()))
+}
 
 func newDriver(db Beginner) store.Driver {
 	if pool, ok := db.(*pgxpool.Pool); ok {
 		driver := poolDriver{pool: pool}
 		return store.Driver{Begin: driver.begin, Adapt: driver.adapt, Pool: driver.describe()}
 	}
-	return store.Driver{Begin: func(ctx context.Context, _ store.Use) (store.Transaction, error) {
-		tx, err := db.BeginTx(ctx, readCommitted)
+	return store.Driver{Begin: func(ctx context.Context, _ store.Use, level sql.IsolationLevel) (store.Transaction, error) {
+		tx, err := db.BeginTx(ctx, pgx.TxOptions{IsoLevel: isoLevel(level)})
 		if err != nil {
 			return store.Transaction{}, err
 		}
@@ -93,12 +97,12 @@ func (d poolDriver) single(ctx context.Context) (*pgxpool.Pool, error) {
 	return pgxpool.NewWithConfig(ctx, config)
 }
 
-func (d poolDriver) begin(ctx context.Context, use store.Use) (store.Transaction, error) {
+func (d poolDriver) begin(ctx context.Context, use store.Use, level sql.IsolationLevel) (store.Transaction, error) {
 	conn, err := d.acquire(ctx, use)
 	if err != nil {
 		return store.Transaction{}, err
 	}
-	tx, err := conn.BeginTx(ctx, readCommitted)
+	tx, err := conn.BeginTx(ctx, pgx.TxOptions{IsoLevel: isoLevel(level)})
 	if err != nil {
 		conn.release(false)
 		return store.Transaction{}, err
@@ -107,13 +111,13 @@ func (d poolDriver) begin(ctx context.Context, use store.Use) (store.Transaction
 }
 
 func (d poolDriver) beginWith(
-	ctx context.Context, first store.Statement, dest any, commit string,
+	ctx context.Context, level sql.IsolationLevel, first store.Statement, dest any, commit string,
 ) (store.Transaction, error) {
 	conn, err := d.acquire(ctx, store.ForHandler)
 	if err != nil {
 		return store.Transaction{}, err
 	}
-	options := pgx.TxOptions{IsoLevel: pgx.ReadCommitted, CommitQuery: commit}
+	options := pgx.TxOptions{IsoLevel: isoLevel(level), CommitQuery: commit}
 	tx, err := beginAndScan(ctx, conn.Conn.Conn(), options, first, dest)
 	if err != nil {
 		conn.release(false)

@@ -70,9 +70,10 @@ func NewSource(url, queue string, opts ...Option) (*consumer.Source, error) {
 	if c.prefetch != nil && (*c.prefetch < 1 || *c.prefetch > math.MaxUint16) {
 		return nil, fmt.Errorf("commitsend: prefetch is %d, but must be from 1 to 65535", *c.prefetch)
 	}
-	return source.New(func(settings source.Settings) (source.Session, error) {
+	from := source.New(func(settings source.Settings) (source.Session, error) {
 		return &session{Settings: settings, config: c}, nil
-	}), nil
+	})
+	return source.Label(from, "rabbitmq", c.queue), nil
 }
 
 func (c *config) applyURL(url string) error {

@@ -29,8 +29,8 @@ type starter struct {
 	deallocates bool
 }
 
-func (s starter) begin(ctx context.Context, use store.Use) (store.Transaction, error) {
-	tx, err := store.BeginSQL(ctx, s.db, use)
+func (s starter) begin(ctx context.Context, use store.Use, level sql.IsolationLevel) (store.Transaction, error) {
+	tx, err := store.BeginSQL(ctx, s.db, use, level)
 	if err != nil {
 		return store.Transaction{}, err
 	}
@@ -54,7 +54,7 @@ func (s starter) begin(ctx context.Context, use store.Use) (store.Transaction, e
 
 // losesStatements reports whether pgx is behind a pooler that loses its prepared statements.
 func losesStatements(ctx context.Context, db Beginner) (bool, error) {
-	tx, err := store.BeginSQL(ctx, db, store.ForProbe)
+	tx, err := store.BeginSQL(ctx, db, store.ForProbe, sql.LevelReadCommitted)
 	if err != nil {
 		return false, err
 	}

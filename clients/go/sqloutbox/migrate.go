@@ -21,3 +21,12 @@ func Migrate(ctx context.Context, db Execer) error {
 		return err
 	})
 }
+
+// MigrateAtLeast is [Migrate] for a migration that names the schema version that the application
+// needs. It fails before any change if this module's schema is older.
+func MigrateAtLeast(ctx context.Context, db Execer, version int) error {
+	if err := schema.Require(schema.Postgres, version); err != nil {
+		return err
+	}
+	return Migrate(ctx, db)
+}

@@ -2,9 +2,11 @@
 package source
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/google/uuid"
@@ -80,11 +82,26 @@ type Source struct {
 	// open is nil without a broker. inbox is then the NAME of the URL inbox:NAME.
 	open  func(Settings) (Session, error)
 	inbox string
+	// kind and topics are for the consumer's reports.
+	kind   string
+	topics []string
 }
 
 // New returns the source whose sessions come from open.
 func New(open func(Settings) (Session, error)) *Source {
-	return &Source{open: open}
+	return &Source{open: open, kind: "other"}
+}
+
+// Label sets what [Describe] returns, and returns s.
+func Label(s *Source, kind string, topics ...string) *Source {
+	s.kind, s.topics = kind, slices.Clone(topics)
+	return s
+}
+
+// Describe returns the broker's kind and the configured topics. s may be nil.
+func Describe(s *Source) (kind string, topics []string) {
+	s = cmp.Or(s, &Source{})
+	return cmp.Or(s.kind, "inbox"), append([]string{}, s.topics...)
 }
 
 // Open starts a session. It fails only for invalid configuration. s may be nil.

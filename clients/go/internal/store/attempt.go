@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
@@ -53,9 +54,9 @@ type Failure struct {
 }
 
 // Claim begins an attempt. The records are all from the broker, or all from the queue with the
-// same number of attempts.
+// same number of attempts. The level 0 is READ COMMITTED.
 func (c *Consumer) Claim(
-	ctx context.Context, records []*Record, recorded bool, timeout time.Duration,
+	ctx context.Context, records []*Record, recorded bool, timeout time.Duration, level sql.IsolationLevel,
 ) (*Attempt, error) {
 	args := []any{c.Name, references(records), records[0].attemptsArg(), recorded, ceilMillis(timeout)}
 	function, statement := "inbox_claim", c.claimSQL
@@ -63,11 +64,12 @@ func (c *Consumer) Claim(
 		function, statement, args = "inbox_claim_recorded", c.claimRecordedSQL, slices.Delete(args, 3, 4)
 	}
 	a := &Attempt{dialect: c.dialect}
+	level = cmp.Or(level, sql.LevelReadCommitted)
 	var result string
 	var err error
 	if c.driver.BeginWith != nil {
-		a.tx, err = c.driver.BeginWith(ctx, Statement{statement, args}, &result, verifyAndCommitSQL)
-	} else if a.tx, err = c.driver.Begin(ctx, ForHandler); err == nil {
+		a.tx, err = c.driver.BeginWith(ctx, level, Statement{statement, args}, &result, verifyAndCommitSQL)
+	} else if a.tx, err = c.driver.Begin(ctx, ForHandler, level); err == nil {
 		if err = c.call(ctx, a.tx.Query, function, args, &result); err != nil {
 			a.tx.end(ctx, false)
 		}

@@ -106,38 +106,6 @@ func (c *Consumer) Identify(ctx context.Context, records []*Record) error {
 	return err
 }
 
-// Backlog is what a process has not applied yet.
-type Backlog struct {
-	// Since is zero if nothing waits.
-	Since time.Time
-	// Messages is nil if the number is unknown.
-	Messages *int64
-}
-
-// Heartbeat reports the backlog, unless that is nil, and an event of the process. It returns
-// whether attempts must be recorded first.
-func (c *Consumer) Heartbeat(
-	ctx context.Context, event string, lost int64, backlog *Backlog,
-) (careful bool, err error) {
-	function, args := "inbox_heartbeat", []any{c.Name, c.Instance, event, lost}
-	if c.HasRuns {
-		function = "inbox_run_heartbeat"
-		args = []any{c.Name, c.Instance, c.run, event, lost, ceilMillis(c.HeartbeatInterval)}
-	} else if event == "stopping" {
-		args[2] = "alive"
-	}
-	err = c.transact(ctx, ForRenewal, maintenanceTimeout, func(ctx context.Context, q Query) error {
-		if backlog != nil {
-			err := c.dialect.report(ctx, q, c.Name, orNull(backlog.Since), backlog.Messages, c.Instance)
-			if err != nil {
-				return err
-			}
-		}
-		return c.call(ctx, q, function, args, &careful)
-	})
-	return careful, err
-}
-
 // Prune deletes the consumer's inbox rows that are older than age, in short transactions.
 func (c *Consumer) Prune(ctx context.Context, age time.Duration) error {
 	for {
@@ -193,7 +161,7 @@ func (c *Consumer) transact(
 // commit commits run's statements. An error closes the connection, because after a failover a
 // pooled connection to the old primary stays read-only.
 func (c *Consumer) commit(ctx context.Context, use Use, run func(context.Context, Query) error) error {
-	tx, err := c.driver.Begin(ctx, use)
+	tx, err := c.driver.Begin(ctx, use, sql.LevelReadCommitted)
 	if err == nil {
 		if err = run(ctx, tx.Query); err == nil {
 			err = tx.Commit(ctx)

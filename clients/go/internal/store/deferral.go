@@ -3,7 +3,9 @@ package store
 import (
 	"context"
 	"database/sql"
+	"encoding/hex"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"time"
 
@@ -15,7 +17,24 @@ const (
 	maxTopicBytes = 255
 	// MySQL adds a prefix, and cuts at 4,096 bytes even inside a character.
 	maxErrorBytes = 3900
+	maxTraceBytes = 8 << 10
 )
+
+// Traced is a handler's error with the place where it failed.
+type Traced struct {
+	Err   error
+	Trace string
+}
+
+func (e Traced) Error() string { return fmt.Sprint(e.Err) }
+func (e Traced) Unwrap() error { return e.Err }
+
+// TraceOf returns the start of an error's trace, or "" if it has none.
+func TraceOf(err error) string {
+	var traced Traced
+	errors.As(err, &traced)
+	return Truncate(traced.Trace, maxTraceBytes)
+}
 
 // Deferral is why a message was not applied. The zero value only makes it wait for its turn.
 type Deferral struct {
@@ -51,10 +70,24 @@ func (c *Consumer) Defer(ctx context.Context, r *Record, d Deferral) (Deferred, 
 // DeferAll is Defer for several messages in one transaction. They must have one key, because a relay
 // locks lanes in another order.
 func (c *Consumer) DeferAll(ctx context.Context, records []*Record, d Deferral) ([]Deferred, error) {
+	if c.HasRuns && d.Err != nil {
+		// A trace that the database rejects, as for its encoding, must not hold the message up.
+		if results, err := c.deferAll(ctx, records, d, true); err == nil {
+			return results, nil
+		}
+	}
+	return c.deferAll(ctx, records, d, false)
+}
+
+func (c *Consumer) deferAll(ctx context.Context, records []*Record, d Deferral, traced bool) ([]Deferred, error) {
 	results := make([]Deferred, len(records))
 	return results, c.write(ctx, func(ctx context.Context, q Query) (err error) {
 		for i := 0; i < len(records) && err == nil; i++ {
 			results[i], err = c.requeue(ctx, q, records[i], d)
+			if m := records[i].Message; traced && err == nil && results[i].Outcome != OutcomeDone {
+				args := []any{c.Name, hex.EncodeToString(m.ID[:]), ReportedType(m), orNull(TraceOf(d.Err))}
+				err = c.call(ctx, q, "inbox_record_failure", args)
+			}
 		}
 		return err
 	})

@@ -79,6 +79,13 @@ func IsMisconfigured(err error) bool {
 		hasNumber(err, mysqlMissing) || hasNumber(err, mysqlDenied) || MySQLNumber(err) == mysqlRejected
 }
 
+// IsConflict reports whether err is a serialization failure or a deadlock.
+func IsConflict(err error) bool {
+	const recordChanged, deadlock = 1020, 1213
+	state, number := sqlState(err), MySQLNumber(err)
+	return state == "40001" || state == "40P01" || number == recordChanged || number == deadlock
+}
+
 // toText replaces what PostgreSQL rejects in text: NUL and invalid UTF-8.
 func toText(s string) string {
 	return strings.ReplaceAll(strings.ToValidUTF8(s, "\uFFFD"), "\x00", "\uFFFD")

@@ -3,6 +3,7 @@ package store
 import (
 	"context"
 	"crypto/rand"
+	"database/sql"
 	"net"
 	"time"
 )
@@ -10,7 +11,7 @@ import (
 // CleanupTimeout limits a rollback, and the cancellation of an abandoned statement.
 const CleanupTimeout = 5 * time.Second
 
-// Transaction is an open READ COMMITTED transaction of any driver.
+// Transaction is an open transaction of any driver.
 type Transaction struct {
 	// Native is the driver's own transaction, which a handler receives.
 	Native any
@@ -62,10 +63,12 @@ type Statement struct {
 
 // Driver starts transactions. Only Begin is required.
 type Driver struct {
-	Begin func(context.Context, Use) (Transaction, error)
+	Begin func(context.Context, Use, sql.IsolationLevel) (Transaction, error)
 	// BeginWith starts a handler's transaction and scans the value of first into dest, in one round
 	// trip if it can. The transaction's Commit runs the SQL in commit.
-	BeginWith func(ctx context.Context, first Statement, dest any, commit string) (Transaction, error)
+	BeginWith func(
+		ctx context.Context, level sql.IsolationLevel, first Statement, dest any, commit string,
+	) (Transaction, error)
 	// Call commits one statement in fewer round trips than Begin needs, and calls row for each row
 	// of its result. On MySQL, the procedure must run its own transaction.
 	Call func(ctx context.Context, use Use, s Statement, row func(Rows) error) error

@@ -117,7 +117,7 @@ func FakeOnce[Tx any](
 		if fresh, err = FakeOf(ctx).Accept(ctx, nil, consumer, id); !fresh {
 			return err
 		}
-		return transact(ctx, handle)
+		return transact(ctx, func(ctx context.Context, tx Tx) error { return handle(WithTx(ctx, tx), tx) })
 	})
 	return fresh && err == nil, err
 }

@@ -17,7 +17,7 @@ func Once[Tx any](
 	ctx context.Context, in *Inbox[Tx], consumer string, id uuid.UUID,
 	handle func(context.Context, Tx) error,
 ) (bool, error) {
-	tx, err := in.driver.Begin(ctx, ForHandler)
+	tx, err := in.driver.Begin(ctx, ForHandler, sql.LevelReadCommitted)
 	if err != nil {
 		return false, err
 	}
@@ -27,7 +27,8 @@ func Once[Tx any](
 	if err != nil || !fresh {
 		return false, err
 	}
-	if err := handle(ctx, in.convert(ctx, tx.Native)); err != nil {
+	handlerTx := in.convert(ctx, tx.Native)
+	if err := handle(WithTx(ctx, handlerTx), handlerTx); err != nil {
 		return false, err
 	}
 	if err := CheckMark(ctx, in.dialect, tx.Query); err != nil {

@@ -23,22 +23,22 @@ type SQLTx struct {
 	cancelled bool
 }
 
-// BeginSQL starts a READ COMMITTED transaction.
-func BeginSQL(ctx context.Context, db SQLBeginner, use Use) (*SQLTx, error) {
+// BeginSQL starts a transaction.
+func BeginSQL(ctx context.Context, db SQLBeginner, use Use, level sql.IsolationLevel) (*SQLTx, error) {
 	tries := 1
 	if pool, ok := db.(SQLPool); ok && use == ForProbe {
 		// A pool opens a connection only after its idle ones have failed.
 		tries += pool.Stats().Idle + cap(pool.reserved)
 	}
 	for {
-		tx, err := beginSQL(ctx, db, use)
+		tx, err := beginSQL(ctx, db, use, level)
 		if tries--; err == nil || tries == 0 {
 			return tx, err
 		}
 	}
 }
 
-func beginSQL(ctx context.Context, db SQLBeginner, use Use) (*SQLTx, error) {
+func beginSQL(ctx context.Context, db SQLBeginner, use Use, level sql.IsolationLevel) (*SQLTx, error) {
 	tx := &SQLTx{use: use}
 	if pool, ok := db.(SQLPool); ok {
 		var err error
@@ -50,7 +50,7 @@ func beginSQL(ctx context.Context, db SQLBeginner, use Use) (*SQLTx, error) {
 	var lasting context.Context
 	lasting, tx.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	err := tx.Within(ctx, func() (err error) {
-		tx.Tx, err = db.BeginTx(lasting, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
+		tx.Tx, err = db.BeginTx(lasting, &sql.TxOptions{Isolation: level})
 		return err
 	})
 	if err == nil && tx.cancelled {

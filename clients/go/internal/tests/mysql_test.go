@@ -26,12 +26,13 @@ import (
 const awkward = "Zü🦀 '\"\\<"
 
 // openMySQL connects with latin1, which must not matter.
-func openMySQL(t *testing.T, database string) *sql.DB {
+func openMySQL(t *testing.T, database string, parameters ...string) *sql.DB {
 	server := must(url.Parse(os.Getenv("OUTBOX_TEST_MYSQL_URL")))
 	if server.Host == "" {
 		t.Fatal("OUTBOX_TEST_MYSQL_URL is not set")
 	}
-	config := must(mysql.ParseDSN("tcp(" + server.Host + ")/?charset=latin1&multiStatements=true"))
+	config := must(mysql.ParseDSN("tcp(" + server.Host + ")/?charset=latin1&multiStatements=true" +
+		strings.Join(parameters, "")))
 	config.User, config.DBName = server.User.Username(), database
 	config.Passwd, _ = server.User.Password()
 	db := sql.OpenDB(must(mysql.NewConnector(config)))

@@ -140,6 +140,13 @@ func (d database[Tx]) onPool(t *testing.T, name string, start func(testing.TB) *
 	})
 }
 
+func onPgx(pool *pgxpool.Pool) database[pgx.Tx] {
+	return database[pgx.Tx]{
+		bindPgx, func() pgx.Tx { return must(pool.Begin(ctx)) },
+		func(tx pgx.Tx) error { return tx.Commit(ctx) }, func(tx pgx.Tx) error { return tx.Rollback(ctx) },
+	}
+}
+
 func onSQL(db *sql.DB, bind func(context.Context, *sql.Tx) application) database[*sql.Tx] {
 	return database[*sql.Tx]{bind, func() *sql.Tx { return must(db.Begin()) }, (*sql.Tx).Commit, (*sql.Tx).Rollback}
 }
@@ -165,10 +172,7 @@ func TestOutboxOnPostgreSQL(t *testing.T) {
 	must(0, pgxoutbox.Migrate(ctx, pool))
 	must(pool.Exec(ctx, "create table note (n int)"))
 
-	d := database[pgx.Tx]{
-		bindPgx, func() pgx.Tx { return must(pool.Begin(ctx)) },
-		func(tx pgx.Tx) error { return tx.Commit(ctx) }, func(tx pgx.Tx) error { return tx.Rollback(ctx) },
-	}
+	d := onPgx(pool)
 	d.inTransaction(t, "pgx", func(t testing.TB, tx pgx.Tx) *outboxtest.Outbox[pgx.Tx] { return pgxtest.Start(t, tx) })
 	d.onPool(t, "pgx", func(t testing.TB) *outboxtest.Outbox[pgx.Tx] { return pgxtest.Start(t, pool) })
 

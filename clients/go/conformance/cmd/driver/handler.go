@@ -114,6 +114,8 @@ func apply(ctx context.Context, tx transaction, m consumer.Message) error {
 	switch action, statements, _ := strings.Cut(result, " "); action {
 	case "fail":
 		return errRequested
+	case "fail-with":
+		return errors.New(statements + "\x00")
 	case "permanent":
 		return consumer.Permanent(errRequested)
 	case "unavailable":
