@@ -7,6 +7,7 @@ mod clients;
 mod crates;
 mod licences;
 mod native;
+mod needs;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -176,7 +177,12 @@ fn write_checksums(directory: &Path) -> Result<usize> {
     let names = fs::read_dir(directory)?.map(|entry| Ok(entry?.file_name()));
     let mut names = names.collect::<Result<Vec<_>>>()?;
     names.sort();
-    let mut command = Command::new("sha256sum");
+    let (program, flags): (_, &[&str]) = match std::env::consts::OS {
+        "macos" => ("shasum", &["--algorithm", "256"]),
+        _ => ("sha256sum", &[]),
+    };
+    let mut command = Command::new(program);
+    command.args(flags);
     let sums = output(command.args(&names).current_dir(directory))?;
     fs::write(directory.join("SHA256SUMS"), sums)?;
     Ok(names.len())

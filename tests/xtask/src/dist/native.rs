@@ -65,8 +65,11 @@ impl<'a> Contents<'a> {
         eprintln!("xtask: build the archive");
         let name = &self.name;
         let mut tar = Command::new("tar");
-        tar.args(["--owner=0", "--group=0", "--numeric-owner", "--sort=name"])
-            .arg("-czf")
+        tar.args(match OS {
+            "macos" => ["--uid=0", "--gid=0", "--no-mac-metadata"],
+            _ => ["--owner=0", "--group=0", "--sort=name"],
+        });
+        tar.args(["--numeric-owner", "-czf"])
             .arg(self.directories.output.join(format!("{name}.tar.gz")))
             .arg(name);
         output(tar.current_dir(&self.directories.work)).map(drop)
@@ -91,8 +94,10 @@ impl<'a> Contents<'a> {
             fs::hard_link(self.path(file), source.join(file))?;
         }
         let mut pip = pip_wheel(&source, self.directories)?;
-        pip.env("OUTBOX_WHEEL_VERSION", VERSION)
-            .env("OUTBOX_WHEEL_PLATFORM", self.binary.needs.platform_tag());
+        pip.env("OUTBOX_WHEEL_VERSION", VERSION).env(
+            "OUTBOX_WHEEL_PLATFORM",
+            self.binary.needs.platform_tag(ARCH),
+        );
         output(&mut pip).map(drop)
     }
 }
