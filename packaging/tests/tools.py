@@ -8,7 +8,12 @@ from pathlib import Path
 
 from support import ROOT, attempt, run
 
-CONDA_PACKAGES = ["kubernetes-helm=4.2.0", "docker-compose=5.5.1"]
+CONDA_PACKAGES = [
+    "kubernetes-helm=4.2.0",
+    "docker-compose=5.5.1",
+    "actionlint=1.7.12",
+    "shellcheck=0.11.0",
+]
 SAVED = "OUTBOX_TEST_SAVED_"
 # The proxy variables that the test runner has cleared, for commands that download packages.
 DOWNLOADS = {name[len(SAVED) :]: os.environ[name] for name in os.environ if name.startswith(SAVED)}
@@ -64,7 +69,7 @@ def from_debian(program):
 
 @functools.cache
 def tool(program):
-    """Returns the path of helm, docker-compose, prometheus or promtool."""
+    """Returns the path of prometheus, promtool or a program of CONDA_PACKAGES."""
     download = from_debian if program.startswith("prom") else from_conda_forge
     return Path(shutil.which(program) or download(program))
 
