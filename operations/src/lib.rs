@@ -9,6 +9,7 @@
 //! - [`status`], [`doctor`], [`disk`], [`difference`], [`audit`]: inspect a store.
 //! - [`visits`]: the relay that serves an idle store among many.
 //! - [`search`], [`trace`], [`history`]: find messages, follow one, and keep rates and backlogs.
+//! - [`failures`]: list, retry, discard, pause and rerun, at destinations and consumers alike.
 //! - [`dead`]: messages that the relay could not deliver.
 //! - [`letters`]: records that a consumer could not apply.
 //! - [`resend`], [`unrouted`]: deliver messages again, or for the first time.
@@ -50,8 +51,10 @@ pub mod difference;
 pub mod disk;
 pub mod doctor;
 pub mod erase;
+pub mod failures;
 pub mod history;
 pub mod letters;
+pub mod locks;
 pub mod reconcile;
 pub mod repair;
 pub mod resend;

@@ -67,6 +67,8 @@ impl Default for Options {
 pub struct Preview {
     /// How many messages it selects.
     pub messages: u64,
+    /// How many of them may come after later messages of their keys.
+    pub reordered: u64,
     /// For an edit: the first message before and after the patch.
     pub change: Option<(Content, Content)>,
 }

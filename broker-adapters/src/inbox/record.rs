@@ -25,6 +25,16 @@ struct Stored<'a> {
     tombstone: bool,
 }
 
+impl InboxUrl {
+    /// Returns the row that a relay would add to the consumer's queue for `message`.
+    ///
+    /// # Errors
+    /// A permanent failure if the message's key encoding or tombstone header is invalid.
+    pub fn record(&self, message: &Pending) -> Result<AppendRecord, Failure> {
+        record(self, message)
+    }
+}
+
 /// # Errors
 /// A permanent failure if the message's key encoding or tombstone header is invalid.
 pub(super) fn record(url: &InboxUrl, message: &Pending) -> Result<AppendRecord, Failure> {

@@ -149,6 +149,15 @@ impl Place {
     }
 }
 
+impl std::fmt::Display for Place {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Destination(name) => write!(f, "destination {name:?}"),
+            Self::Consumer(name) => write!(f, "consumer {name:?}"),
+        }
+    }
+}
+
 impl Counter {
     pub fn count(&mut self, failure: Failure) {
         let cause = cause(&failure.error);

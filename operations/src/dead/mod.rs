@@ -10,6 +10,7 @@ pub(crate) mod detail;
 pub(crate) mod filter;
 pub(crate) mod groups;
 mod numbers;
+pub(crate) mod order;
 mod patch;
 mod watch;
 
@@ -28,6 +29,7 @@ use crate::{Error, Requested};
 use detail::Tally;
 pub use filter::{Filter, Messages, Page, page};
 pub use groups::{Group, Grouped, Place, groups};
+pub use order::reordered;
 
 /// A resend, discard or unblock that has not been requested yet.
 #[derive(Debug)]
@@ -216,7 +218,7 @@ async fn failures(message: &MessageDetail, admin: &dyn Admin) -> Result<Vec<Exce
 }
 
 /// Returns the word for the state of `message` at `destination`.
-fn state_at<'a>(message: &'a MessageDetail, destination: &str) -> &'a str {
+pub(crate) fn state_at<'a>(message: &'a MessageDetail, destination: &str) -> &'a str {
     let mut statuses = message.statuses.iter();
     let status = statuses.find(|(name, _)| name == destination);
     status.map_or("unrouted", |(_, state)| state)

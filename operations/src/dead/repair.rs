@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::detail::Tally;
 use super::edit::{self, Patch, READ_BYTES, payload_max};
-use super::filter::{Filter, picked};
+use super::filter::{Filter, Messages, picked};
 use super::watch::{Change, Selected, changes, refreshed, seqs};
 use crate::repair::{Action, Content, Options, Preview, Repaired};
 use crate::{Error, OnProgress, Stage};
@@ -63,11 +63,13 @@ pub async fn plan(
         true => Origin::Retrying,
         false => Origin::Dead,
     };
-    let plan = RepairPlan {
+    let mut plan = RepairPlan {
         awaits_all: origin == Origin::Dead,
         tally,
         ..RepairPlan::new(destination, action, messages, origin)
     };
+    plan.check_order(admin, &Messages::Matching(filter.clone()))
+        .await?;
     plan.checked(admin, progress).await
 }
 
@@ -95,6 +97,8 @@ pub async fn plan_one(
     };
     let mut plan = RepairPlan::new(destination, action, vec![selected], origin);
     plan.tally.count(&message.topic, error.as_deref());
+    plan.check_order(admin, &Messages::Ids(vec![message.id]))
+        .await?;
     plan.checked(admin, &|_| {}).await
 }
 
@@ -109,6 +113,13 @@ impl RepairPlan {
             preview: Preview::default(),
             tally: Tally::default(),
         }
+    }
+
+    async fn check_order(&mut self, admin: &dyn Admin, messages: &Messages) -> Result<(), Error> {
+        if !matches!(self.action, Action::Discard) {
+            self.preview.reordered = super::reordered(admin, &self.destination, messages).await?;
+        }
+        Ok(())
     }
 
     /// Applies a patch to every message in memory. Messages with an unsent edit are left out, so

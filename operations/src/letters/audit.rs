@@ -1,6 +1,7 @@
-//! Records a redrive or a deletion of dead letters in a store's audit log.
+//! Records a redrive or a deletion of dead letters in a store's audit log, and finds what a
+//! redrive would reorder.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use outbox_core::{Admin, DeadLetter, InboxAdmin, QueuedLetter};
@@ -8,8 +9,8 @@ use outbox_core::{Admin, DeadLetter, InboxAdmin, QueuedLetter};
 use super::ForgetPlan;
 use super::filter::{Filter, Matcher};
 use super::redrive::RedrivePlan;
-use crate::Error;
 use crate::dead::detail::Tally;
+use crate::{Error, failures};
 
 /// The selected letters of one consumer.
 #[derive(Default)]
@@ -20,6 +21,11 @@ struct Selected {
 }
 
 impl RedrivePlan {
+    /// Returns how many of the letters may be applied after later messages of their keys.
+    pub async fn reordered(&self, inbox: &dyn InboxAdmin) -> Result<u64, Error> {
+        reordered(inbox, &self.ids).await
+    }
+
     /// Writes a record for each consumer to the audit log of `admin`. Call it before the redrive.
     /// Unless the caller `has_broker`, it leaves out the consumers that need one.
     pub async fn audit(
@@ -47,6 +53,23 @@ impl ForgetPlan {
         }
         Ok(())
     }
+}
+
+pub(super) async fn reordered(inbox: &dyn InboxAdmin, ids: &[i64]) -> Result<u64, Error> {
+    let selected: BTreeSet<i64> = ids.iter().copied().collect();
+    let (last, mut count) = (selected.last().copied().unwrap_or(0), 0);
+    for (consumer, letters) in by_consumer(inbox, ids).await? {
+        count += match failures::consumer::dead(inbox, &consumer, letters.first - 1, last).await {
+            Ok(dead) => {
+                let overtaken = dead.iter().filter(|one| one.is_overtaken);
+                let overtaken = overtaken.filter_map(|one| one.letter);
+                overtaken.filter(|id| selected.contains(id)).count() as u64
+            }
+            // An older inbox or grant allows a redrive, but does not show which keys are blocked.
+            Err(_) => letters.count,
+        };
+    }
+    Ok(count)
 }
 
 async fn by_consumer(

@@ -75,6 +75,10 @@ pub async fn plan(
     }
     let mut preview = Preview {
         messages: ids.len() as u64,
+        reordered: match action {
+            Action::Discard => 0,
+            _ => super::audit::reordered(inbox, &ids).await?,
+        },
         change: None,
     };
     if let Action::Edit(patch) = &action {
@@ -165,23 +169,7 @@ impl RepairPlan {
         ids: &[i64],
         result: &mut Repaired,
     ) -> Result<Vec<PutBack>, Error> {
-        let plan = |ids| RedrivePlan {
-            ids,
-            patch: self.action.patch().cloned(),
-        };
-        let (mut done, rest) = plan(ids.to_vec()).enqueue(ports.inbox, &|_| {}).await?;
-        let rest: Vec<i64> = rest.ids().collect();
-        if let Some(&id) = rest.first() {
-            let Some(broker) = ports.broker else {
-                let reason = "no broker was given".to_owned();
-                return Err(Error::Unredrivable { id, reason });
-            };
-            done.extend(plan(rest).execute(ports.inbox, broker, &|_| {}).await?);
-        }
-        for left in &done.left {
-            result.fail(None, &left.reason);
-        }
-        Ok(done.redriven)
+        redrive(ports.inbox, ports.broker, ids, self.action.patch(), result).await
     }
 
     /// Waits until the consumer has applied `record`, or has dead-lettered it again.
@@ -215,7 +203,34 @@ impl RepairPlan {
     }
 }
 
-async fn delete(inbox: &dyn InboxAdmin, ids: &[i64]) -> Result<u64, Error> {
+/// Queues the letters, and publishes to `broker` those whose consumer reads no queue.
+pub(crate) async fn redrive(
+    inbox: &dyn InboxAdmin,
+    broker: Option<&dyn Broker>,
+    ids: &[i64],
+    patch: Option<&edit::Patch>,
+    result: &mut Repaired,
+) -> Result<Vec<PutBack>, Error> {
+    let plan = |ids| RedrivePlan {
+        ids,
+        patch: patch.cloned(),
+    };
+    let (mut done, rest) = plan(ids.to_vec()).enqueue(inbox, &|_| {}).await?;
+    let rest: Vec<i64> = rest.ids().collect();
+    if let Some(&id) = rest.first() {
+        let Some(broker) = broker else {
+            let reason = "no broker was given".to_owned();
+            return Err(Error::Unredrivable { id, reason });
+        };
+        done.extend(plan(rest).execute(inbox, broker, &|_| {}).await?);
+    }
+    for left in &done.left {
+        result.fail(None, &left.reason);
+    }
+    Ok(done.redriven)
+}
+
+pub(crate) async fn delete(inbox: &dyn InboxAdmin, ids: &[i64]) -> Result<u64, Error> {
     let mut deleted = 0;
     for &id in ids {
         deleted += u64::from(inbox.remove_dead_letter(id).await?);
