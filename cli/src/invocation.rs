@@ -162,7 +162,9 @@ impl Cli {
             unused: self.command.unused(),
             runs: self.command.runs(),
             optional: match self.command {
-                Command::Status(_) => &["destination", "inbox"],
+                Command::Status(_) | Command::Lifecycle(_) | Command::Resend(_) => {
+                    &["destination", "inbox"]
+                }
                 Command::Doctor => &["inbox"],
                 Command::Erase(_) | Command::Dead(_) => &["destination"],
                 _ => &[],

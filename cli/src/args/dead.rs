@@ -162,9 +162,11 @@ pub enum State {
     Dead,
     /// Waiting for the next retry
     Retrying,
-    /// Waiting for an earlier message with the same key
+    /// Waiting for an earlier message with the same key [alias: blocked]
+    #[value(alias = "blocked")]
     Parked,
-    /// Not due yet
+    /// Not due yet [alias: postponed]
+    #[value(alias = "postponed")]
     Scheduled,
     /// Not delivered before its expiry
     Expired,

@@ -15,6 +15,7 @@ mod demo;
 mod erase;
 mod help;
 mod init;
+mod lifecycle;
 mod log;
 mod migrate;
 mod operate;
@@ -32,6 +33,7 @@ pub use dead::*;
 pub use demo::Demo;
 pub use erase::Erase;
 pub use init::{Destinations, Init};
+pub use lifecycle::{FailureFilter, FailureState, Failures, Lifecycle, Repair, Rerun};
 pub use log::{LogCommand, LogFind, LogTail};
 pub use migrate::Migrate;
 pub use operate::{Audit, Consent, Destination, Everywhere, Reconcile, Resend, Status, Unrouted};
@@ -116,11 +118,13 @@ pub enum Command {
     /// Show or free a key of "enqueue once"
     #[command(subcommand)]
     Dedup(Dedup),
-    /// Show the backlog, throughput and failures of each destination
+    /// Show the backlog, throughput and failures of each destination and consumer
     Status(Status),
+    #[command(flatten)]
+    Lifecycle(Box<Lifecycle>),
     /// Serve the dashboard and its HTTP API until SIGTERM or SIGINT, or manage its users
     Ui(Ui),
-    /// Inspect, resend, edit or discard dead messages and consumers' dead letters
+    /// Edit, unblock or trial-resend dead messages, and read consumers' dead letters
     #[command(subcommand)]
     Dead(Dead),
     /// Resend messages by ID or replay a time range, even if already delivered

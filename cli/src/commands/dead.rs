@@ -3,13 +3,14 @@
 mod edit;
 pub(super) mod planned;
 mod retrying;
-mod show;
+pub(super) mod show;
 
 use chrono::Utc;
-use outbox_core::{Admin, RequestAction};
+use outbox_core::{Admin, RequestAction, Selection};
 use outbox_operations::dead::trial::{self, TrialOptions};
 use outbox_operations::dead::{self, Filter, Messages};
 
+use super::lifecycle::notes;
 use super::resend::print_result;
 use super::{Opened, ask};
 use crate::args::{DeadFilter, DeadMessages, DeadResend, DeadSelection, FailedState};
@@ -24,9 +25,9 @@ pub(super) async fn run(command: &DeadMessages, opened: Opened<'_>) -> Result<Ex
     let (settings, admin, output) = (opened.settings, opened.admin, opened.output);
     let request = |args, action| Box::pin(request(args, action, admin, output));
     let (selection, repair): (_, retrying::Repair<'_, Exit>) = match command {
-        DeadMessages::List(args) => return show::list(args, admin, settings, output).await,
-        DeadMessages::Show { id } => return show::message(*id, admin, output).await,
-        DeadMessages::Groups(args) => return show::groups(args, admin, settings, output).await,
+        DeadMessages::List(args) => return show::list(args, opened).await,
+        DeadMessages::Show { id } => return show::message(*id, opened).await,
+        DeadMessages::Groups(args) => return show::groups(args, opened).await,
         DeadMessages::Retry(args) => return retrying::retry(args, opened).await,
         DeadMessages::Edit(args) => (&args.selection, Box::pin(edit::run(args, admin, output))),
         DeadMessages::Resend(args) if args.trial => {
@@ -39,7 +40,33 @@ pub(super) async fn run(command: &DeadMessages, opened: Opened<'_>) -> Result<Ex
         DeadMessages::Discard(args) => (args, request(args, RequestAction::Discard)),
         DeadMessages::Unblock(args) => (args, request(args, RequestAction::Unblock)),
     };
+    retrying::note_consumers(&selection.destination, opened).await;
+    warn(command, &selection.ids, opened).await;
     retrying::with_unselected(repair, selection, opened).await
+}
+
+/// Warns of a repair that changes a key's order, or that a consumer will skip. `ids` are the named
+/// messages that this store has. The repair itself reports any error.
+pub(super) async fn warn(command: &DeadMessages, ids: &[uuid::Uuid], opened: Opened<'_>) {
+    let args = match command {
+        _ if opened.output.json => return,
+        DeadMessages::Resend(args) => &args.selection,
+        DeadMessages::Edit(args) => &args.selection,
+        DeadMessages::Unblock(_) => {
+            let text = "Warning: this changes the order of a key. Its later messages go first";
+            return opened.output.note(text);
+        }
+        _ => return,
+    };
+    let (name, named) = (&args.destination, Selection::Ids(ids.to_vec()));
+    if !ids.is_empty() && notes::warn_of_duplicates(opened.into(), name, &named).await {
+        return;
+    }
+    if let Ok(messages) = messages(args)
+        && let Ok(count) = dead::reordered(opened.admin, name, &messages).await
+    {
+        notes::warn_of_order(count, opened.output);
+    }
 }
 
 async fn request(

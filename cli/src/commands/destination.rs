@@ -27,13 +27,20 @@ pub async fn run(
             output.emit(&listed, |listed| human_list(listed, visitor.as_ref()))?;
         }
         Destination::Pause { name, .. } => {
-            let text =
-                "paused. Its relay stops sending within a second, and its messages are retained";
+            let text = match is_paused(name, admin).await? {
+                true => "already paused. Nothing was changed",
+                false => {
+                    "paused. Its relay stops sending within a second, and its messages are retained"
+                }
+            };
             print_result(&destination::pause(admin, name).await?, text, output)?;
         }
         Destination::Resume { name, .. } => {
-            let resumed = destination::resume(admin, name).await?;
-            print_result(&resumed, "resumed", output)?;
+            let text = match is_paused(name, admin).await? {
+                true => "resumed",
+                false => "not paused. Nothing was changed. Hint: `outbox resume` covers consumers",
+            };
+            print_result(&destination::resume(admin, name).await?, text, output)?;
         }
         Destination::Remove { name, consent, .. } => {
             remove(name, consent, admin, settings, output).await?
@@ -41,6 +48,11 @@ pub async fn run(
         Destination::Rename { old, new, .. } => rename(old, new, admin, settings, output).await?,
     }
     Ok(Exit::Ok)
+}
+
+async fn is_paused(name: &str, admin: &dyn Admin) -> Result<bool, Problem> {
+    let all = admin.destinations().await?;
+    Ok(all.iter().any(|d| d.name == name && d.paused))
 }
 
 fn print_result(changed: &Changed, text: &str, output: Output) -> Result<(), Problem> {

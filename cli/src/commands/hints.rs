@@ -7,22 +7,27 @@ use crate::config::Settings;
 use crate::exit::Problem;
 
 /// Commands that a hint suggests for one store.
-const FOR_ONE_STORE: [&str; 18] = [
+const FOR_ONE_STORE: [&str; 23] = [
     "adopt",
     "audit",
     "capture",
     "dead",
     "dedup",
     "destination",
+    "discard",
     "doctor",
     "erase",
+    "failures",
     "init",
     "migrate",
     "payload-limit",
     "protect",
     "reconcile",
+    "rerun",
     "resend",
+    "retry",
     "send",
+    "show",
     "status",
     "timer",
     "unrouted",

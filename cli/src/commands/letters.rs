@@ -10,8 +10,10 @@ use outbox_broker_adapters::{Address, ConnectError, endpoint};
 use outbox_core::{Admin, InboxAdmin};
 use outbox_operations::letters::redrive::{self, RedrivePlan, Redriven, Unqueued};
 use outbox_operations::letters::{self, Filter, ForgetPlan, Letters, Planned};
+use outbox_operations::locks::unless_blocked;
 use outbox_operations::{Error, ErrorKind};
 
+use super::lifecycle::{Start, notes};
 use super::{Opened, ask, groups, hints, watching};
 use crate::args::{self, LetterFilter, LetterSelection, LettersList};
 use crate::config::{Settings, StoreSettings};
@@ -29,6 +31,7 @@ pub(super) struct Inbox<'a> {
     admin: Option<&'a dyn Admin>,
     settings: &'a Settings,
     output: Output,
+    all: Option<&'a Settings>,
 }
 
 impl<'a> Inbox<'a> {
@@ -39,19 +42,31 @@ impl<'a> Inbox<'a> {
             admin: Some(opened.admin),
             settings: opened.settings,
             output: opened.output,
+            all: opened.all,
         })
+    }
+
+    /// Describes the failures that an empty selection of dead letters would hide.
+    async fn others(self) -> String {
+        let start = Start {
+            settings: self.settings,
+            admin: self.admin,
+            inbox: Some(self.letters),
+            output: self.output,
+            all: self.all,
+        };
+        notes::anywhere(start).await
     }
 
     async fn run(self, command: &args::Letters) -> Result<Exit, Problem> {
         let (inbox, output) = (self.letters, self.output);
         let (selection, plan) = match command {
             args::Letters::List(args) => {
-                return list(args, inbox, self.settings, output)
-                    .await
-                    .map(|()| Exit::Ok);
+                return list(args, self).await.map(|()| Exit::Ok);
             }
             args::Letters::Show { id } => {
-                output.emit(&letters::show(inbox, *id).await?, human_letter)?;
+                let shown = unless_blocked(inbox, letters::show(inbox, *id)).await??;
+                output.emit(&shown, human_letter)?;
                 return Ok(Exit::Ok);
             }
             args::Letters::Redrive(args) => (&args.selection, self.plan_redrive(args).await?),
@@ -59,6 +74,11 @@ impl<'a> Inbox<'a> {
                 selection: args, ..
             } => (args, self.plan_forget(args).await?),
         };
+        if plan.letters() == 0 {
+            let others = self.others().await;
+            output
+                .note(format!("No dead letter matches. Nothing was changed\n{others}").trim_end());
+        }
         if selection.consent.dry_run {
             plan.preview(output)?;
             return Ok(Exit::Ok);
@@ -74,6 +94,9 @@ impl<'a> Inbox<'a> {
 
     pub async fn plan_redrive(self, args: &args::Redrive) -> Result<Plan, Problem> {
         let plan = redrive::plan(self.letters, &selected(&args.selection)).await?;
+        if !self.output.json {
+            notes::warn_of_order(plan.reordered(self.letters).await?, self.output);
+        }
         Ok(Plan::Redrive(plan, args.broker.clone()))
     }
 
@@ -137,6 +160,7 @@ pub async fn run(
         args::Letters::Redrive(_) | args::Letters::Forget { .. } => {
             super::admin(settings).await.ok()
         }
+        args::Letters::List(_) if !output.json => super::admin(settings).await.ok(),
         args::Letters::List(_) | args::Letters::Show { .. } => None,
     };
     let inbox = Inbox {
@@ -144,6 +168,7 @@ pub async fn run(
         admin: admin.as_deref(),
         settings,
         output,
+        all: None,
     };
     let exit = inbox.run(command).await?;
     for (destination, database) in watching::delivered_to(settings) {
@@ -182,22 +207,23 @@ fn report_unaudited(audited: Result<(), Error>) {
     }
 }
 
-async fn list(
-    args: &LettersList,
-    inbox: &dyn InboxAdmin,
-    settings: &Settings,
-    output: Output,
-) -> Result<(), Problem> {
-    let mut filter = filter(&args.filter);
+async fn list(args: &LettersList, at: Inbox<'_>) -> Result<(), Problem> {
+    let (inbox, mut filter) = (at.letters, filter(&args.filter));
     filter.applied_since = args.all;
+    let completed = async |text: String| match text.as_str() {
+        "none" => notes::with_others(text, &at.others().await, "no dead letter matches"),
+        _ => text,
+    };
     if args.groups {
-        let grouped = letters::groups(inbox, &filter).await?;
+        let grouped = unless_blocked(inbox, letters::groups(inbox, &filter)).await??;
         let act = "Hint: redrive one group with `outbox dead redrive --group GROUP`";
-        let act = &hints::usable(act, settings);
-        return output.emit(&grouped, |grouped| groups::human(&[grouped], act));
+        let text = completed(groups::human(&[&grouped], &hints::usable(act, at.settings))).await;
+        return at.output.emit(&grouped, |_| text);
     }
-    let listed = letters::list(inbox, &filter, args.after, args.limit as usize).await?;
-    output.emit(&listed, human_list)
+    let listed = letters::list(inbox, &filter, args.after, args.limit as usize);
+    let listed = unless_blocked(inbox, listed).await??;
+    let text = completed(human_list(&listed)).await;
+    at.output.emit(&listed, |_| text)
 }
 
 async fn redrive(plan: RedrivePlan, broker: Option<&str>, at: Inbox<'_>) -> Result<Exit, Problem> {

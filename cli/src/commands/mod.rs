@@ -22,6 +22,7 @@ mod health;
 pub mod hints;
 mod init;
 mod letters;
+mod lifecycle;
 mod log;
 mod migrate;
 mod payload_limit;
@@ -40,8 +41,9 @@ mod verdict;
 pub mod watching;
 
 use outbox_core::{Admin, InboxAdmin};
+use outbox_operations::locks::unless_blocked;
 
-use crate::args::{Cli, Command, Config, Dead};
+use crate::args::{Cli, Command, Config, Dead, DeadMessages, Destination, Timer, Unrouted};
 use crate::config::Settings;
 use crate::exit::{Exit, Problem};
 use crate::output::Output;
@@ -57,6 +59,8 @@ struct Opened<'a> {
     /// The inbox in its database.
     inbox: Option<&'a dyn InboxAdmin>,
     output: Output,
+    /// The settings of all stores, if the command runs in each.
+    all: Option<&'a Settings>,
 }
 
 /// Runs one command to its end.
@@ -99,6 +103,7 @@ async fn dispatch(command: &Command, settings: &Settings, output: Output) -> Res
         Command::Status(args) => {
             status::run(args, &*admin(settings).await?, settings, output).await
         }
+        Command::Lifecycle(command) => Box::pin(lifecycle::run(command, settings, output)).await,
         Command::Ui(args) => ui::run(args, settings, output).await,
         Command::Dead(Dead::Letters(letters)) => letters::run(letters, settings, output).await,
         Command::Reconcile(args) => reconcile::run(args, settings, output).await,
@@ -124,6 +129,7 @@ async fn dispatch(command: &Command, settings: &Settings, output: Output) -> Res
                 admin: &*store.admin,
                 inbox: inbox.as_deref(),
                 output,
+                all: None,
             };
             operate(command, opened).await
         }
@@ -132,11 +138,33 @@ async fn dispatch(command: &Command, settings: &Settings, output: Output) -> Res
 
 /// Runs a command that needs only an open store, which may be one of several.
 async fn operate(command: &Command, opened: Opened<'_>) -> Result<Exit, Problem> {
+    let run = Box::pin(run_in(command, opened));
+    match is_listing(command) {
+        true => unless_blocked(opened.admin, run).await?,
+        false => run.await,
+    }
+}
+
+/// Returns whether a command only reads the store, so that it can be abandoned behind a lock.
+fn is_listing(command: &Command) -> bool {
+    use DeadMessages::{Groups, List, Show};
+    match command {
+        Command::Dead(Dead::Messages(dead)) => matches!(**dead, List(_) | Show { .. } | Groups(_)),
+        Command::Audit(_)
+        | Command::Destination(Destination::List)
+        | Command::Unrouted(Unrouted::List)
+        | Command::Timer(Timer::List { .. } | Timer::Show { .. }) => true,
+        _ => false,
+    }
+}
+
+async fn run_in(command: &Command, opened: Opened<'_>) -> Result<Exit, Problem> {
     let (settings, admin, output) = (opened.settings, opened.admin, opened.output);
     match command {
         Command::Dead(Dead::Messages(dead)) => dead::run(dead, opened).await,
         Command::Dead(Dead::Letters(letters)) => letters::run_in(letters, opened).await,
-        Command::Resend(args) => resend::run(args, admin, output).await,
+        Command::Resend(args) => resend::run(args, opened).await,
+        Command::Lifecycle(command) => Box::pin(lifecycle::run_in(command, opened.into())).await,
         Command::Destination(args) => destination::run(args, admin, settings, output).await,
         Command::Unrouted(args) => unrouted::run(args, admin, output).await,
         Command::PayloadLimit(args) => payload_limit::run(args, admin, output).await,

@@ -8,7 +8,8 @@ use outbox_operations::resend::ResendPlan;
 use outbox_operations::{Requested, resend, visits};
 use uuid::Uuid;
 
-use super::ask;
+use super::lifecycle::notes;
+use super::{Opened, ask};
 use crate::args;
 use crate::exit::{Exit, Problem};
 use crate::input::ids::{IdColumns, Ids};
@@ -19,17 +20,14 @@ const FILE_IDS_MAX: usize = 100_000;
 
 /// Runs the command. A time range may cover far more messages than expected, so their number is
 /// shown first.
-pub async fn run(args: &args::Resend, admin: &dyn Admin, output: Output) -> Result<Exit, Problem> {
-    let destination = &args.destination;
+pub(super) async fn run(args: &args::Resend, opened: Opened<'_>) -> Result<Exit, Problem> {
+    let (destination, admin, output) = (&args.destination, opened.admin, opened.output);
     if args.cancel {
         return cancel(destination, admin, output).await;
     }
-    let plan = resend::plan(
-        admin,
-        destination,
-        selection(args, named_ids(args)?, Utc::now()),
-    )
-    .await?;
+    let selection = selection(args, named_ids(args)?, Utc::now());
+    let plan = resend::plan(admin, destination, selection.clone()).await?;
+    notes::warn_of_resend(opened.into(), destination, &selection).await;
     if args.consent.dry_run {
         return print_result(plan.preview(), admin, output).await;
     }
@@ -148,6 +146,9 @@ pub(super) async fn print_result(
 async fn cancel(destination: &str, admin: &dyn Admin, output: Output) -> Result<Exit, Problem> {
     let cancelled = resend::cancel(admin, destination).await?;
     output.emit(&cancelled, |c| {
+        if c.cancelled == 0 {
+            return format!("{destination}: no resend is queued. Nothing was changed");
+        }
         let messages = thousands(c.cancelled);
         format!(
             "{}: cancelled the resend of {messages} messages",

@@ -4,7 +4,7 @@
 //! stop the others.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use outbox_operations::{Error, resend};
 use uuid::Uuid;
@@ -14,8 +14,8 @@ use super::each::{self, Part, TIMEOUT, opened};
 use super::plans::{Change, Plan};
 use super::report::stores;
 use super::sweep::Done;
-use crate::args::Command;
-use crate::commands::{Opened, ask};
+use crate::args::{Command, Dead};
+use crate::commands::{Opened, ask, dead};
 use crate::config::Settings;
 use crate::exit::{Exit, Problem};
 use crate::input::listed;
@@ -30,6 +30,8 @@ struct Planned<'a> {
     count: u64,
     /// How many stores have each of the named IDs.
     holders: BTreeMap<Uuid, usize>,
+    /// A plan would ask even in a single store.
+    needs_consent: bool,
 }
 
 pub async fn run(command: &Command, change: &Change<'_>, all: &All<'_>) -> Result<Exit, Problem> {
@@ -40,7 +42,13 @@ pub async fn run(command: &Command, change: &Change<'_>, all: &All<'_>) -> Resul
     let listing = each::listing(command, all).await;
     let (planned, sweep) = (RefCell::default(), all.sweep("planned", TIMEOUT));
     let done = sweep.run(&listing.stores, async |one, store| {
-        Part::of(Box::pin(plan(change, opened(one, store, all), &planned))).await
+        Part::of(Box::pin(plan(
+            command,
+            change,
+            opened(one, store, all),
+            &planned,
+        )))
+        .await
     });
     let mut done = done.await;
     let planned = planned.into_inner();
@@ -51,7 +59,14 @@ pub async fn run(command: &Command, change: &Change<'_>, all: &All<'_>) -> Resul
     }
     // An ID that one store has names one message, as with --store.
     let is_ambiguous = change.ids.is_empty() || planned.holders.values().any(|stores| *stores > 1);
-    if may_ask && is_ambiguous && !planned.plans.is_empty() {
+    let asks = may_ask && (is_ambiguous || planned.needs_consent) && !planned.plans.is_empty();
+    if !asks || !ask::is_possible(all.output) {
+        repeat_warnings(&done, all);
+    }
+    if asks {
+        if is_ambiguous {
+            check_askable(change, all)?;
+        }
         confirm(change, &planned, &done, all)?;
     }
     if change.consent.yes && is_ambiguous && !planned.plans.is_empty() {
@@ -89,11 +104,24 @@ pub fn warn_of_scope<'a>(doing: &str, names: impl ExactSizeIterator<Item = &'a S
     );
 }
 
+/// Prints the warnings of the previews, which only a confirmation shows.
+fn repeat_warnings(done: &[Done<Part>], all: &All<'_>) {
+    let texts = done.iter().filter_map(|one| match &one.result {
+        Ok(Part::Printed(preview, _)) => Some(preview.text.lines()),
+        _ => None,
+    });
+    let warnings = texts.flatten().filter(|line| line.starts_with("Warning: "));
+    for warning in BTreeSet::from_iter(warnings) {
+        all.output.note(warning);
+    }
+}
+
 fn name(one: &Settings) -> String {
     one.store_name.clone().unwrap_or_default()
 }
 
 async fn plan<'a>(
+    command: &Command,
     change: &Change<'a>,
     opened: Opened<'_>,
     planned: &RefCell<Planned<'a>>,
@@ -106,7 +134,14 @@ async fn plan<'a>(
         }
     }
     let outcome = change.plan(&ids, opened).await;
+    if let (Ok(_), Command::Dead(Dead::Messages(command))) = (&outcome, command) {
+        dead::warn(command, &ids, opened).await;
+    }
     let planned = &mut *planned.borrow_mut();
+    if let Ok((Some(Plan::Lifecycle(_, plan)), _)) = &outcome {
+        planned.needs_consent |= plan.needs_consent;
+        ids.extend(plan.ids().iter().filter(|id| change.ids.contains(id)));
+    }
     // A message that the change does not apply to, such as a delivered one, counts as unknown.
     if !outcome
         .as_ref()
@@ -151,7 +186,7 @@ fn confirm(
     done: &[Done<Part>],
     all: &All<'_>,
 ) -> Result<(), Problem> {
-    check_askable(change, all)?;
+    ask::require_terminal(&change.doing, all.output)?;
     let has_plan = |one: &&Done<Part>| planned.plans.contains_key(&one.store);
     let previews = done.iter().filter(has_plan);
     let previews = previews.filter_map(|one| Some((&*one.store, one.result.as_ref().ok()?)));

@@ -13,7 +13,7 @@ use super::groups::names;
 use super::report::{Judged, Report, paragraphs, problem_of};
 use super::sweep::Done;
 use crate::args::{Command, Dead};
-use crate::commands::{Opened, operate, watching};
+use crate::commands::{Opened, lifecycle, operate, watching};
 use crate::config::store_url::Location;
 use crate::config::{Settings, StoreSettings};
 use crate::exit::{Exit, Problem};
@@ -71,31 +71,45 @@ pub async fn run(command: &Command, all: &All<'_>) -> Result<Exit, Problem> {
     let done = sweep.run(&listing.stores, async |one, store| {
         Part::of(Box::pin(operate(command, opened(one, store, all)))).await
     });
-    print(&listing, done.await, &[], all)
+    let exit = print(&listing, done.await, &[], all)?;
+    if matches!(command, Command::Dead(Dead::Messages(_))) {
+        let others = lifecycle::notes::in_shared_inboxes(all.settings, all.output).await;
+        others.lines().for_each(|line| all.output.note(line));
+    }
+    Ok(exit)
 }
 
-pub fn opened<'a>(one: &'a Settings, store: &'a UnsharedStore, all: &All<'_>) -> Opened<'a> {
+pub fn opened<'a>(one: &'a Settings, store: &'a UnsharedStore, all: &All<'a>) -> Opened<'a> {
     Opened {
         settings: one,
         admin: &*store.admin,
         inbox: Some(&*store.inbox),
         output: all.output,
+        all: Some(all.settings),
     }
 }
 
-/// Returns the stores. For dead letters it adds the other databases that destinations deliver to,
-/// each under its URL.
+/// Returns the stores. For a command on consumers it adds the inboxes that they share, each under
+/// its URL.
 pub async fn listing(command: &Command, all: &All<'_>) -> Listing {
     let mut listing = crate::stores::list(all.settings).await;
-    if matches!(command, Command::Dead(Dead::Letters(_))) {
-        for (_, database) in watching::delivered_to(all.settings) {
-            let at = Location::of(database);
-            let is_same = |store: &StoreSettings| Location::of(store) == at;
-            if !listing.stores.values().any(is_same) {
-                let flags = crate::commands::letters::selecting(database);
-                let name = flags.trim_start_matches(" --store ").replace('\'', "");
-                listing.stores.insert(name, database.clone());
-            }
+    let shared = match command {
+        Command::Dead(Dead::Letters(_)) => {
+            let delivered = watching::delivered_to(all.settings).into_iter();
+            delivered.map(|(_, database)| database.clone()).collect()
+        }
+        Command::Lifecycle(command) if !command.starts_in_store() => {
+            lifecycle::other_databases(all.settings)
+        }
+        _ => Vec::new(),
+    };
+    for database in shared {
+        let at = Location::of(&database);
+        let is_same = |store: &StoreSettings| Location::of(store) == at;
+        if !listing.stores.values().any(is_same) {
+            let flags = crate::commands::letters::selecting(&database);
+            let name = flags.trim_start_matches(" --store ").replace('\'', "");
+            listing.stores.insert(name, database);
         }
     }
     listing

@@ -12,9 +12,10 @@ use super::each::TIMEOUT;
 use super::needs_one_store;
 use crate::args::{
     self, Command, Consent, Dead, DeadMessages, DeadSelection, Dedup, Destination, Everywhere,
-    LetterSelection, Letters, Timer, Unrouted,
+    LetterSelection, Letters, Lifecycle, Timer, Unrouted,
 };
 use crate::commands::dead::planned::{self, Repair};
+use crate::commands::lifecycle::{self, Request, Scope, notes};
 use crate::commands::{Opened, adopt, destination, letters, operate, resend};
 use crate::exit::{Exit, Problem};
 
@@ -42,6 +43,7 @@ pub struct Change<'a> {
 }
 
 enum Kind<'a> {
+    Lifecycle(Request<'a>),
     Repair(Repair<'a>),
     /// With the end of its time range, which is the same for all stores.
     Resend(&'a args::Resend, DateTime<Utc>),
@@ -62,6 +64,7 @@ enum Needs<'a> {
 
 /// What one store does after the confirmation.
 pub enum Plan<'a> {
+    Lifecycle(&'a Lifecycle, lifecycle::Plan),
     Repair(Box<planned::Plan<'a>>),
     Resend(&'a args::Resend, Box<ResendPlan>),
     Letters(letters::Plan),
@@ -81,6 +84,7 @@ pub fn change_of(command: &Command) -> Result<Option<Change<'_>>, Problem> {
         ..Change::new(doing, &consent(everywhere, false), Kind::Plain(needs))
     };
     Ok(Some(match command {
+        Command::Lifecycle(command) => return of_lifecycle(command),
         Command::Dead(Dead::Messages(dead)) => return of_dead(dead),
         Command::Dead(Dead::Letters(letters)) => return of_letters(letters),
         Command::Resend(args) if args.cancel => {
@@ -199,6 +203,19 @@ fn check_meant(consent: &Consent, all_stores: bool) -> Result<(), Problem> {
 fn consent(everywhere: &Everywhere, dry_run: bool) -> Consent {
     let yes = everywhere.yes;
     Consent { yes, dry_run }
+}
+
+fn of_lifecycle(command: &Lifecycle) -> Result<Option<Change<'_>>, Problem> {
+    if let Lifecycle::Discard { repair, all_stores } = command {
+        check_meant(&repair.consent, *all_stores || !repair.ids.is_empty())?;
+    }
+    Ok(Request::of(command).map(|request| {
+        let (ids, consent) = (request.ids.to_vec(), request.consent.clone());
+        Change {
+            has_dry_run: request.selects_messages(),
+            ..Change::new(request.doing(), &consent, Kind::Lifecycle(request)).naming(ids)
+        }
+    }))
 }
 
 fn of_dead<'a>(command: &'a DeadMessages) -> Result<Option<Change<'a>>, Problem> {
@@ -326,13 +343,22 @@ impl<'a> Change<'a> {
             Ok(((count > 0).then_some(Plan::Letters(plan)), count))
         };
         let plan = match self.kind {
+            Kind::Lifecycle(ref request) => {
+                let scope = Scope::of(request.command, opened.into()).await?;
+                let plan = Box::pin(request.plan(&scope)).await?;
+                plan.preview(output)?;
+                let count = plan.messages();
+                return Ok((Some(Plan::Lifecycle(request.command, plan)), count));
+            }
             Kind::Repair(repair) => {
                 let (plan, count) = repair.plan(ids, opened).await?;
                 return Ok((Some(Plan::Repair(Box::new(plan))), count));
             }
             Kind::Resend(args, now) => {
                 let selection = resend::selection(args, ids.to_vec(), now);
-                let plan = operations::resend::plan(admin, &args.destination, selection).await?;
+                let plan =
+                    operations::resend::plan(admin, &args.destination, selection.clone()).await?;
+                notes::warn_of_resend(opened.into(), &args.destination, &selection).await;
                 resend::print_result(plan.preview(), admin, output).await?;
                 let count = plan.preview().messages;
                 return Ok((Some(Plan::Resend(args, Box::new(plan))), count));
@@ -406,6 +432,10 @@ impl Plan<'_> {
     ) -> Result<Exit, Problem> {
         let (settings, admin, output) = (opened.settings, opened.admin, opened.output);
         match self {
+            Self::Lifecycle(command, plan) => {
+                plan.execute(&Scope::of(command, opened.into()).await?)
+                    .await
+            }
             Self::Repair(plan) => plan.execute(opened).await,
             Self::Resend(args, plan) => resend::execute(args, &plan, admin, output).await,
             Self::Letters(plan) => plan.execute(letters::Inbox::of(opened)?).await,

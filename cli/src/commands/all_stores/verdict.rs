@@ -101,7 +101,7 @@ fn overview(report: &Report<status::Report>) -> String {
     read.sort_by_key(|entry| Reverse((entry.state, sum(&[entry], Figure::Waiting).value)));
     let (shown, others) = read.split_at(read.len().min(STORES_SHOWN));
     let mut table = table([
-        "STORE", "STATE", "WAITING", "OLDEST", "PENDING", "RETRYING", "PARKED", "DEAD", "RELAY",
+        "STORE", "STATE", "BACKLOG", "OLDEST", "WAITING", "RETRYING", "BLOCKED", "DEAD", "RELAY",
     ]);
     for entry in shown {
         let relay = entry.result.as_ref().map(status::Report::relay);

@@ -9,6 +9,7 @@ use uuid::Uuid;
 
 use super::{filter, matching};
 use crate::args::{DeadRetry, DeadSelection};
+use crate::commands::lifecycle::notes;
 use crate::commands::{Opened, hints, letters, resend};
 use crate::exit::{Exit, Problem};
 use crate::output::thousands;
@@ -18,12 +19,23 @@ use crate::store::InboxAddress;
 pub(super) type Repair<'a, T> = Pin<Box<dyn Future<Output = Result<T, Problem>> + Send + 'a>>;
 
 pub(super) async fn retry(args: &DeadRetry, opened: Opened<'_>) -> Result<Exit, Problem> {
+    note_consumers(&args.destination, opened).await;
     let plan = plan_retry(args, &args.ids, opened).await?;
     let retried = match args.dry_run {
         true => plan.preview().clone(),
         false => plan.execute(opened.admin).await?,
     };
     print_result(&retried, opened).await
+}
+
+/// Reports the failures that a repair at `destination` leaves alone, because they are a consumer's.
+pub(super) async fn note_consumers(destination: &str, opened: Opened<'_>) {
+    let others = notes::at_consumers(opened.into(), Some(destination)).await;
+    if !others.is_empty() {
+        opened
+            .output
+            .note(&format!("Not selected: {}", others.trim_end()));
+    }
 }
 
 /// Plans to retry `ids`, or without them what `args` select.
@@ -54,6 +66,9 @@ pub(super) async fn print_result(retried: &Retried, opened: Opened<'_>) -> Resul
         };
         match retried.dry_run {
             true => format!("{what} would be retried now"),
+            false if retried.messages == 0 => format!(
+                "no message is retrying at {name}. If its relay is backing off, it tries again {when}"
+            ),
             false => format!(
                 "retry of {what} is requested; its relay applies it {when}, unless the \
                  destination is paused"

@@ -1,27 +1,25 @@
 //! `outbox dead list`, `groups` and `show`.
 
 use chrono::SecondsFormat;
-use outbox_core::{Admin, DeliveryState, ExceptionFilter, ExceptionRow};
+use outbox_core::{DeliveryState, ExceptionFilter, ExceptionRow};
 use outbox_operations::dead::{self, Grouped, Listed, Shown};
 use serde::Serialize;
 use uuid::Uuid;
 
 use super::{filter, retrying};
 use crate::args::{DeadGroups, DeadList};
-use crate::commands::{groups, hints};
-use crate::config::Settings;
+use crate::commands::lifecycle::{self, notes};
+use crate::commands::{Opened, groups, hints};
 use crate::exit::{Exit, Problem};
-use crate::output::{Output, line, table};
+use crate::output::{line, table};
 
 /// Retrying messages that a list of dead ones shows unasked.
 const RETRYING_SHOWN: usize = 20;
 
-pub(super) async fn list(
-    args: &DeadList,
-    admin: &dyn Admin,
-    settings: &Settings,
-    output: Output,
-) -> Result<Exit, Problem> {
+const NONE_HERE: &str = "no message matches at a destination";
+
+pub(super) async fn list(args: &DeadList, opened: Opened<'_>) -> Result<Exit, Problem> {
+    let (settings, admin, output) = (opened.settings, opened.admin, opened.output);
     let dead = Some(DeliveryState::Dead);
     let mut filter = ExceptionFilter {
         destination: args.destination.clone(),
@@ -47,11 +45,15 @@ pub(super) async fn list(
         let retrying = dead::list(admin, &filter).await?;
         listed.exceptions.extend(retrying.exceptions);
     }
-    output.emit(&listed, |listed| match &note {
-        Some(note) => format!("{}\n{note}", human_list(listed).trim_end()),
-        None => human_list(listed),
+    let others = notes::at_consumers(opened.into(), args.destination.as_deref()).await;
+    output.emit(&listed, |listed| {
+        let text = match &note {
+            Some(note) => format!("{}\n{note}", human_list(listed).trim_end()),
+            None => human_list(listed),
+        };
+        notes::with_others(text, &others, NONE_HERE)
     })?;
-    if is_empty && note.is_none() {
+    if is_empty && note.is_none() && others.is_empty() {
         let hint = "Hint: `outbox dead letters` lists what consumers have dead-lettered";
         output.note(&hints::usable(hint, settings));
     }
@@ -67,12 +69,8 @@ struct Causes {
     retrying: Option<Grouped>,
 }
 
-pub(super) async fn groups(
-    args: &DeadGroups,
-    admin: &dyn Admin,
-    settings: &Settings,
-    output: Output,
-) -> Result<Exit, Problem> {
+pub(super) async fn groups(args: &DeadGroups, opened: Opened<'_>) -> Result<Exit, Problem> {
+    let (settings, admin, output) = (opened.settings, opened.admin, opened.output);
     let (destination, mut filter) = (
         args.destination.as_deref(),
         filter(&args.filter, args.state)?,
@@ -112,8 +110,9 @@ pub(super) async fn groups(
             text = format!("no message matches, but {summary}. {hint}");
         }
     }
-    output.emit(&causes, |_| text.clone())?;
-    if all.iter().all(|grouped| grouped.messages() == 0) {
+    let others = notes::at_consumers(opened.into(), destination).await;
+    output.emit(&causes, |_| notes::with_others(text, &others, NONE_HERE))?;
+    if others.is_empty() && all.iter().all(|grouped| grouped.messages() == 0) {
         let hint = "Hint: `outbox dead letters --groups` shows what consumers have dead-lettered";
         output.note(&hints::usable(hint, settings));
     }
@@ -124,8 +123,15 @@ fn is_dead(group: &dead::Group) -> bool {
     group.state == Some(DeliveryState::Dead)
 }
 
-pub(super) async fn message(id: Uuid, admin: &dyn Admin, output: Output) -> Result<Exit, Problem> {
-    output.emit(&dead::show(admin, id).await?, human_message)?;
+pub(super) async fn message(id: Uuid, opened: Opened<'_>) -> Result<Exit, Problem> {
+    let (shown, output) = (dead::show(opened.admin, id).await?, opened.output);
+    let consumers = match output.json {
+        true => String::new(),
+        false => Box::pin(lifecycle::show::at_consumers(id, opened.into())).await,
+    };
+    output.emit(&shown, |shown| {
+        envelope(shown) + &states(shown) + &content(shown) + &consumers
+    })?;
     Ok(Exit::Ok)
 }
 
@@ -178,7 +184,7 @@ fn human_list(listed: &Listed) -> String {
     format!("{table}\n{next}")
 }
 
-fn human_message(shown: &Shown) -> String {
+pub fn envelope(shown: &Shown) -> String {
     let m = &shown.message;
     let mut text = format!(
         "id            {}\nseq           {}\ntopic         {}\nkey           {}\n\
@@ -193,7 +199,12 @@ fn human_message(shown: &Shown) -> String {
     for (name, value) in &m.headers {
         text.push_str(&format!("header        {}: {}\n", line(name), line(value)));
     }
-    for (destination, status) in &m.statuses {
+    text
+}
+
+fn states(shown: &Shown) -> String {
+    let mut text = String::new();
+    for (destination, status) in &shown.message.statuses {
         let failure = shown
             .failures
             .iter()
@@ -201,7 +212,11 @@ fn human_message(shown: &Shown) -> String {
         let why = failure.map_or_else(String::new, why);
         text.push_str(&format!("at {destination:<11}{status}{why}\n"));
     }
-    text.push_str(&format!("payload       {}\n", shown.payload));
+    text
+}
+
+pub fn content(shown: &Shown) -> String {
+    let mut text = format!("payload       {}\n", shown.payload);
     for edit in &shown.edits {
         let by = edit
             .by

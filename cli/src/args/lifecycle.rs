@@ -1,0 +1,136 @@
+//! The arguments of the commands that work on destinations and consumers alike.
+
+use clap::{Args, Subcommand, ValueEnum};
+use outbox_core::TopicPattern;
+use uuid::Uuid;
+
+use super::{Consent, Everywhere};
+use crate::time::Moment;
+
+#[derive(Debug, Subcommand)]
+pub enum Lifecycle {
+    /// Show what fails in handlers and at destinations, with errors and stack traces
+    Failures(Failures),
+    /// Follow one message from its commit to each handler
+    Show {
+        /// Message ID
+        id: Uuid,
+    },
+    /// Retry failing messages now, including dead ones
+    Retry(Repair),
+    /// Discard failing messages, so that their keys continue
+    Discard {
+        #[command(flatten)]
+        repair: Repair,
+        /// With several stores and --yes: discard the messages in every store
+        #[arg(long)]
+        all_stores: bool,
+    },
+    /// Pause a consumer or a destination; its messages are kept
+    Pause(Pause),
+    /// Resume a paused consumer or destination
+    Resume(Pause),
+    /// Run a consumer's handler again for messages that it has applied
+    Rerun(Rerun),
+}
+
+/// `outbox failures`
+#[derive(Debug, Args)]
+pub struct Failures {
+    /// Only this consumer or destination
+    pub name: Option<String>,
+    #[command(flatten)]
+    pub filter: FailureFilter,
+    /// Maximum number of groups, or with --group of messages
+    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    pub limit: u32,
+}
+
+#[derive(Debug, Args)]
+#[group(id = "filter", multiple = true)]
+pub struct FailureFilter {
+    /// Only the messages of this group, from `outbox failures`
+    #[arg(long)]
+    pub group: Option<String>,
+    /// Only messages in this state
+    #[arg(long, value_enum)]
+    pub state: Option<FailureState>,
+    /// Only this event type, such as order.paid
+    #[arg(long = "type", value_name = "TYPE")]
+    pub event_type: Option<String>,
+    /// Only topics that match this pattern
+    #[arg(long, value_name = "PATTERN")]
+    pub topic: Option<TopicPattern>,
+    /// Only messages with this key
+    #[arg(long)]
+    pub key: Option<String>,
+    /// Only messages whose last error contains this text
+    #[arg(long, value_name = "TEXT")]
+    pub error: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub enum FailureState {
+    /// An attempt failed, and another follows
+    Retrying,
+    /// Waits for something unavailable, and uses no attempt
+    Postponed,
+    /// No attempt follows without an operator
+    Dead,
+}
+
+/// `outbox retry` and `outbox discard`
+#[derive(Debug, Args)]
+pub struct Repair {
+    /// Consumer or destination
+    pub name: String,
+    /// Message IDs. Or pass --all, or a filter such as --group
+    #[arg(conflicts_with_all = ["all", "filter"])]
+    pub ids: Vec<Uuid>,
+    /// Every retrying, postponed and dead message
+    #[arg(long, required_unless_present_any = ["ids", "filter"])]
+    pub all: bool,
+    #[command(flatten)]
+    pub filter: FailureFilter,
+    #[command(flatten)]
+    pub consent: Consent,
+}
+
+/// `outbox pause` and `outbox resume`
+#[derive(Debug, Args)]
+pub struct Pause {
+    /// Consumer or destination
+    pub name: String,
+    #[command(flatten)]
+    pub everywhere: Everywhere,
+}
+
+/// `outbox rerun`
+#[derive(Debug, Args)]
+pub struct Rerun {
+    /// Consumer name
+    pub consumer: String,
+    /// Message IDs. Or pass --since
+    #[arg(conflicts_with_all = ["since", "until", "event_type", "topic", "key"])]
+    pub ids: Vec<Uuid>,
+    /// All messages created since this time, such as 1h or 2026-01-31T12:00:00Z
+    #[arg(long, value_name = "TIME", required_unless_present = "ids")]
+    pub since: Option<Moment>,
+    /// Only messages created before this time [default: now]
+    #[arg(long, value_name = "TIME")]
+    pub until: Option<Moment>,
+    /// Only this event type, such as order.paid
+    #[arg(long = "type", value_name = "TYPE")]
+    pub event_type: Option<String>,
+    /// Only topics that match this pattern
+    #[arg(long, value_name = "PATTERN")]
+    pub topic: Option<TopicPattern>,
+    /// Only messages with this key
+    #[arg(long)]
+    pub key: Option<String>,
+    /// The destination that feeds the consumer, if several deliver a message differently
+    #[arg(long, short)]
+    pub destination: Option<String>,
+    #[command(flatten)]
+    pub consent: Consent,
+}
