@@ -101,8 +101,12 @@ class Queue:
             self.db.execute("commit")
         return str(text(next(iter(row.values()))))
 
-    def append(self, *messages: Message, epoch: int | None = 1) -> str:
-        """Returns the verdicts, or the outcome if that is not `ok`."""
+    def ids(self, *messages: Message) -> str | list[uuid.UUID]:
+        ids = [one.id for one in messages]
+        return "".join(one.hex for one in ids) if self.is_mysql else ids
+
+    def batch(self, *messages: Message) -> list[Any]:
+        """The arguments of `inbox_append` after the epoch."""
         if self.is_mysql:
             rows, data = [], bytearray()
             for one in messages:
@@ -121,8 +125,12 @@ class Queue:
                 [1000 + one.n for one in messages],
                 [one.expires_ms for one in messages],
             ]
+        return batch
+
+    def append(self, *messages: Message, epoch: int | None = 1) -> str:
+        """Returns the verdicts, or the outcome if that is not `ok`."""
         name = "inbox_append_lanes" if self.is_mysql else "inbox_append"
-        [row] = self.call(name, "billing", "store", "d", epoch, *batch)
+        [row] = self.call(name, "billing", "store", "d", epoch, *self.batch(*messages))
         outcome = text(row["outcome"])
         return text(row["verdicts"] or "") if outcome == "ok" else outcome
 
@@ -193,7 +201,7 @@ class Queue:
         return text(row["outcome"])
 
     def release(self, one: Message) -> None:
-        self.call("inbox_release", "billing", one.id.hex if self.is_mysql else [one.id], None)
+        self.call("inbox_release", "billing", self.ids(one), None)
 
     def heartbeat(self, instance: str = "one", event: str = "alive") -> bool:
         """A heartbeat that names no run. Returns whether the process must be careful."""
@@ -205,6 +213,12 @@ class Queue:
         arguments = (instance, self.run, event, 0, interval_ms)
         [row] = self.call("inbox_run_heartbeat", "billing", *arguments)
         return bool(*row.values())
+
+    def describe(self, **report: Any) -> Any:
+        """A heartbeat of this run with a report. Returns the response."""
+        self.report("alive")
+        [row] = self.call("inbox_run_report", "billing", self.run, json.dumps(report))
+        return json.loads(*row.values())
 
     def pass_time(self, seconds: int) -> None:
         """Moves every heartbeat and crash into the past."""
