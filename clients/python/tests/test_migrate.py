@@ -19,6 +19,7 @@ POSTGRES = [
     "sqlalchemy-session-psycopg2",
     "sqlalchemy-async-connection-asyncpg",
 ]
+OUR_SCHEMA = "select 1 from pg_namespace where nspname = 'outbox'"
 SETTINGS = (
     "select concat_ws(' ', @@sql_mode, @@character_set_client, @@character_set_results,"
     " @@collation_connection, @@autocommit, release_all_locks())"
@@ -35,7 +36,11 @@ def test_migrate_commits_the_schema_and_keeps_the_session(kind, new_database, ne
         async with opened(kind, target) as db:
             async with db.rolled_back():
                 before = await db.query(db.tx, settings)
-            await db.call(db.tx, "migrate")
+            with pytest.raises(ValueError, match=r"needs schema version 999.*Hint: upgrade"):
+                await db.call(db.tx, "migrate", version=999)
+            async with db.rolled_back():
+                assert await db.query(db.tx, "show tables" if is_mysql else OUR_SCHEMA) == []
+            await db.call(db.tx, "migrate", version=6 if is_mysql else 30)
             async with db.rolled_back():
                 assert await db.query(db.tx, settings) == before
                 await db.call(db.tx, "enqueue", "t", 1)

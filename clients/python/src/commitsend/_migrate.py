@@ -22,20 +22,37 @@ where routine_schema = database() and routine_name = 'outbox_enqueue_bytes'
 """
 
 
-def migrate(connection: SyncConnection) -> None:
+def migrate(connection: SyncConnection, *, version: int | None = None) -> None:
     """Installs or upgrades the outbox's schema. It does nothing if the schema is current.
 
     Several processes can call it at once. On PostgreSQL it joins an open transaction, or else
     commits its own. On MySQL, an installation or upgrade commits an open transaction.
+
+    Args:
+        version: The schema version that the application needs. A package with an older one
+            raises `ValueError` before any change. A newer one installs its own.
     """
     if _fake.active is None:
-        finish(install(Bridge(connection, is_async=False)))
+        finish(install(Bridge(connection, is_async=False), version))
 
 
 def script(mysql: bool) -> str:
     """Returns the script for psql, or for the mysql client."""
     name = "schema.mysql.sql" if mysql else "schema.sql"
     return files("commitsend").joinpath(name).read_text(encoding="utf-8")
+
+
+def require_version(needed: int | None, mysql: bool) -> int:
+    """Returns the version of the package's schema. Raises unless that is at least `needed`."""
+    own = int(re.findall(r"\d+", script(mysql).partition("\n")[0])[-1])
+    if needed is not None and (type(needed) is not int or needed < 1):
+        raise ValueError(f"version must be a positive integer, not {needed!r}. Hint: pass {own}")
+    if needed is not None and needed > own:
+        raise ValueError(
+            f"this migration needs schema version {needed}, and the package has version {own} for "
+            f"{'MySQL' if mysql else 'PostgreSQL'}. Hint: upgrade commitsend"
+        )
+    return own
 
 
 @cache
@@ -45,19 +62,20 @@ def mysql_tables() -> frozenset[str]:
     return frozenset(re.findall(created, script(mysql=True)))
 
 
-async def install(db: Bridge) -> None:
+async def install(db: Bridge, version: int | None = None) -> None:
     """`migrate` for any connection."""
     # MySQL's DDL would destroy a savepoint.
     async with db.transaction(savepoint=False):
-        if await db.is_mysql():
-            await _install_on_mysql(db)
+        mysql = await db.is_mysql()
+        own = require_version(version, mysql)
+        if mysql:
+            await _install_on_mysql(db, own)
         else:
             await db.execute(script(mysql=False))
 
 
-async def _install_on_mysql(db: Bridge) -> None:
-    title, _, body = script(mysql=True).partition("\ndelimiter $$\n")
-    version = int(re.findall(r"version (\d+)\.", title)[0])
+async def _install_on_mysql(db: Bridge, version: int) -> None:
+    _, _, body = script(mysql=True).partition("\ndelimiter $$\n")
     if await _is_current(db, version):
         return
     # An open transaction would block the lock's holder, and then hide what that has installed.

@@ -113,10 +113,10 @@ async def erase(
     return await call.run_async(tx, schema, allow_autocommit)
 
 
-async def migrate(connection: AsyncConnection) -> None:
+async def migrate(connection: AsyncConnection, *, version: int | None = None) -> None:
     """Installs or upgrades the schema. See `commitsend.migrate`. It also works on MySQL."""
     if _fake.active is None:
-        await install(Bridge(connection, is_async=True))
+        await install(Bridge(connection, is_async=True), version)
 
 
 async def accept(

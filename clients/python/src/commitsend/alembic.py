@@ -9,19 +9,21 @@ from ._drivers.sqlalchemy import MYSQL_DIALECTS
 __all__ = ["include_object", "migrate"]
 
 
-def migrate() -> None:
+def migrate(*, version: int | None = None) -> None:
     """Installs or upgrades the schema. Call it in a revision's `upgrade`.
 
     In offline mode (`--sql`) it prints the script. On SQLite it does nothing, so that tests with
-    `commitsend.testing.FakeOutbox` can run the revisions.
+    `commitsend.testing.FakeOutbox` can run the revisions. For `version`, see `commitsend.migrate`.
     """
     context = op.get_context()
     if context.dialect.name == "sqlite":
         return
     if context.as_sql:
-        context.impl.static_output(_migrate.script(context.dialect.name in MYSQL_DIALECTS))
+        mysql = context.dialect.name in MYSQL_DIALECTS
+        _migrate.require_version(version, mysql)
+        context.impl.static_output(_migrate.script(mysql))
     else:
-        finish(_migrate.install(Bridge(op.get_bind(), is_async=False)))
+        finish(_migrate.install(Bridge(op.get_bind(), is_async=False), version))
 
 
 def include_object(
