@@ -64,5 +64,8 @@ class Bridge:
         if not savepoint and self._driver.in_transaction():
             yield
         else:
-            async with entered(self._driver.transaction(), self._is_async):
+            begin = self._driver.transaction
+            if not savepoint:  # SQLAlchemy's `transaction` may set one on its connection.
+                begin = getattr(self._driver, "begin", begin)
+            async with entered(begin(), self._is_async):
                 yield

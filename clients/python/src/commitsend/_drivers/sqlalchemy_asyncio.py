@@ -1,7 +1,7 @@
 """SQLAlchemy's AsyncSession and AsyncConnection."""
 
-from collections.abc import Callable
-from contextlib import AbstractAsyncContextManager
+from collections.abc import AsyncIterator, Callable
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from typing import Any, TypeVar, cast
 
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncSession, async_scoped_session
@@ -44,6 +44,15 @@ class AsyncSQLAlchemy:
     def in_transaction(self) -> bool:
         return self._target.in_transaction()
 
-    def transaction(self) -> AbstractAsyncContextManager[object]:
+    @asynccontextmanager
+    async def transaction(self) -> AsyncIterator[None]:
+        outer = await self.run_sync(SQLAlchemy.outer_savepoint)
+        outer.__enter__()  # Only the savepoint's creation and its end run a statement.
+        async with AsyncExitStack() as stack:
+            stack.push_async_exit(lambda *error: self.run_sync(lambda _: outer.__exit__(*error)))
+            await stack.enter_async_context(self.begin())
+            yield
+
+    def begin(self) -> AbstractAsyncContextManager[object]:
         target = self._target
         return target.begin_nested() if target.in_transaction() else target.begin()
