@@ -241,12 +241,14 @@ def test_sqlalchemy_handler_cannot_end_the_tests_transaction(engine, effects):
     assert effects() == []
 
 
-def test_reset_rejects_a_store_with_a_destination(observer):
+def test_store_with_a_destination_causes_a_warning_and_rejects_a_reset(observer, caplog):
     with observer.transaction(force_rollback=True):
         observer.execute(
             "alter table outbox.destination drop constraint destination_config_readable;"
             "insert into outbox.destination (name, publisher, config) values ('d', 'log', '{}')"
         )
+        TestOutbox(observer)
+        assert "a relay delivers each message that a test commits" in caplog.text
         with pytest.raises(RuntimeError, match=r"^reset rejects a store that has destinations"):
             reset(observer)
 

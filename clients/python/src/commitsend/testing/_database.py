@@ -15,6 +15,7 @@ from .._errors import OWNER, TransactionAbortedError
 from .._inbox import detecting_abort
 from .._message import Row
 from .._sql import Query, Rows
+from ..consumer._log import log
 from ..consumer._received import EPOCH
 from ._message import EnqueuedMessage, to_messages
 from ._store import Stored, Timer
@@ -79,8 +80,13 @@ class DatabaseStore:
     async def now(self) -> datetime:
         return _time((await self._fetch(f"select {self._micros(self._sql.now)}"))[0][0])
 
-    async def last_seq(self) -> int:
+    async def start(self) -> int:
         sql = self._sql
+        if await self._has_destination():
+            log.warning(
+                "this store has a destination, so a relay delivers each message that a test "
+                "commits. Hint: roll each test back, or use a database for tests alone"
+            )
         rows = await self._fetch(f"select coalesce(max({sql.seq}), 0) from {sql.table}message")
         return int(rows[0][0])
 
@@ -120,7 +126,7 @@ class DatabaseStore:
 
     async def reset(self) -> None:
         sql = self._sql
-        if await self._fetch(f"select 1 from {sql.table}destination limit 1"):
+        if await self._has_destination():
             raise RuntimeError(
                 "reset rejects a store that has destinations, because it would delete unsent "
                 "messages. Hint: use a database for tests alone"
@@ -141,6 +147,9 @@ class DatabaseStore:
                     await self._fetch("select set_config('role', cast({} as text), true)", *role[0])
             return
         raise TransactionAbortedError  # The block swallowed `psycopg.Rollback`.
+
+    async def _has_destination(self) -> bool:
+        return bool(await self._fetch(f"select 1 from {self._sql.table}destination limit 1"))
 
     async def _timers(self, condition: str, *params: object) -> list[Timer]:
         sql = self._sql

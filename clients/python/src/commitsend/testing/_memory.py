@@ -165,7 +165,7 @@ class MemoryStore:
     async def now(self) -> datetime:
         return _now()
 
-    async def last_seq(self) -> int:
+    async def start(self) -> int:
         return self.memory.last
 
     async def messages(self, after: int) -> list[Stored]:

@@ -62,7 +62,7 @@ class Player:
 
     async def start(self) -> None:
         async with self._store.session():
-            self._start = await self._store.last_seq()
+            self._start = await self._store.start()
 
     def subscribe(
         self,

@@ -33,7 +33,7 @@ class Store(Protocol):
     async def now(self) -> datetime:
         """Returns the store's time."""
 
-    async def last_seq(self) -> int:
+    async def start(self) -> int:
         """Returns a number that is below that of each later message."""
 
     async def messages(self, after: int) -> list[Stored]:

@@ -1,7 +1,7 @@
 """The transaction of a handler under test."""
 
 from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from typing import Any
 
 from .._drivers import is_async_sqlalchemy, is_django, is_sqlalchemy, is_sqlite
@@ -15,27 +15,46 @@ async def handler_tx(
     connection: Any, is_async: bool, session_options: Mapping[str, Any]
 ) -> AsyncIterator[object]:
     """Yields what a consumer passes as `tx`. With SQLAlchemy, that is a new session."""
-    new_session: Any
-    if is_sqlalchemy(connection):
-        from sqlalchemy.orm import sessionmaker as new_session
-    elif is_async_sqlalchemy(connection):
-        from sqlalchemy.ext.asyncio import async_sessionmaker as new_session
-    else:
+    if not is_sqlalchemy(connection) and not is_async_sqlalchemy(connection):
         yield connection
         return
-    is_session = hasattr(connection, "expire_all")
-    bind = await settle(connection.connection()) if is_session else connection
-    sessions = new_session(**{**session_options, "join_transaction_mode": "rollback_only"})
+    from ..consumer._sessions_sqlalchemy import as_current, is_scoped
+
+    own = connection() if is_scoped(connection) else connection
+    is_session = hasattr(own, "expire_all")
+    bind = await settle(own.connection()) if is_session else own
     async with (
         entered(bind.begin_nested(), is_async) as savepoint,
-        entered(sessions(bind=bind), is_async) as tx,
+        entered(_session_like(own, bind, session_options), is_async) as tx,
     ):
-        yield tx
-        if not savepoint.is_active:
-            raise TransactionAbortedError
-        await settle(tx.commit())  # Only flushes.
+        with as_current(connection, tx):
+            yield tx
+            if not savepoint.is_active:
+                raise TransactionAbortedError
+            await settle(tx.commit())  # Only flushes.
     if is_session:
-        connection.expire_all()
+        own.expire_all()
+
+
+def _session_like(own: Any, bind: object, options: Mapping[str, Any]) -> Any:
+    """Returns a session with the class of the test's own, and so with its factory's listeners."""
+    from ..consumer._sessions_sqlalchemy import joined_session
+
+    factory: Any
+    if is_sqlalchemy(own):
+        from sqlalchemy.orm import sessionmaker as factory
+    else:
+        from sqlalchemy.ext.asyncio import async_sessionmaker as factory
+    if hasattr(type(own), "expire_all"):
+        blocking = getattr(own, "sync_session", own)
+        like = {name: getattr(blocking, name) for name in ("expire_on_commit", "info")}
+        if "class_" not in options:
+            like["class_"] = type(own)
+            if blocking is not own:
+                like["sync_session_class"] = type(blocking)
+        with suppress(TypeError):  # The class needs arguments that `options` lacks.
+            return joined_session(factory(**{**like, **options}), bind, {})
+    return joined_session(factory(**options), bind, {})
 
 
 @asynccontextmanager
