@@ -107,6 +107,8 @@ async def apply(message: ReceivedMessage, execute: Execute) -> None:
     match action:
         case "fail" | "sql-fail":
             raise RuntimeError("the scenario asked for a failure")
+        case "fail-with":
+            raise RuntimeError(f"{argument}\0")
         case "permanent":
             raise Permanent("the scenario asked for a permanent failure")
         case "unavailable":

@@ -539,6 +539,7 @@ def test_job_that_runs_alone_excludes_all_others():
         ({"connections": 0, "transactional": False}, "connections must be"),
         ({"transactional": "false"}, "True or False"),
         ({"on_unknown_type": "skip"}, "dead_letter"),
+        ({"isolation": "snapshot"}, "unknown isolation level"),
         ({"on_dead": "block"}, "block_key"),
         ({"on_dead_letter": done}, "use AsyncConsumer"),
         ({"broker": "kafka://u:se/cret@127.0.0.1"}, "invalid broker URL"),

@@ -181,7 +181,7 @@ def test_postponed_batch_uses_no_attempt_and_other_keys_continue(store, name, ca
     errors += [RetryAfter(-HOUR), Unavailable("the bank is down")]
     store.run(f"update outbox.inbox_deferred set due_at = '2000-01-01' where consumer = '{name}'")
     consumer = Consumer(
-        name, broker=f"inbox:{name}", source="ignored", database=store.database, **options
+        name, broker=f"inbox:{name}", source="t", database=store.database, **options
     )
     run_until(consumer, lambda: not store.rows("1", "inbox_deferred", name))
     assert [batch[0] for batch in calls[:3]] == [(b"1", 1)] * 3

@@ -2,6 +2,7 @@
 
 from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
+from functools import cached_property
 from uuid import UUID
 
 from .._errors import TransactionAbortedError, sqlstate
@@ -13,10 +14,11 @@ from ._errors import CommitError
 from ._job import Job, reference
 from ._parts import Parts
 from ._session import Session, no_response
+from ._trace import stack_trace
 from ._verdict import Verdict, parse_verdicts
 
 
-@dataclass(slots=True)
+@dataclass
 class Failure:
     error: Exception
     # The jobs that the handler received. Without any, no attempt is used.
@@ -25,6 +27,10 @@ class Failure:
     ticket: str | None = None
     # Whether the handler ended its transaction, or None if `inbox_verify` could not tell.
     ended: bool | None = None
+
+    @cached_property
+    def trace(self) -> str:
+        return stack_trace(self.error)
 
 
 # A failure, or the final verdicts. A job without a verdict returns to the scheduler.
@@ -106,12 +112,14 @@ class Attempt:
     async def _claim(self, jobs: list[Job]) -> tuple[dict[Job, Verdict], str]:
         """Begins the transaction. Returns the verdicts and the ticket."""
         session, claim = self._session, self._parts.calls.claim(jobs, self._recorded)
-        rows = await session.within(self._seconds, session.link.begin(claim))
+        beginning = session.link.begin_handler(claim, self._parts.settings.isolation)
+        rows = await session.within(self._seconds, beginning)
         letters, ticket = text_of(rows).split(" ")
         return dict(zip(jobs, parse_verdicts(letters), strict=True)), ticket
 
     async def _call_handler(self, argument: object) -> None:
         messages = [job.message for job in self.ran]
+        self._parts.report.begin(self.ran)
         with trace_context(messages[0].headers) if len(messages) == 1 else nullcontext():
             if not await self._parts.runtime.call(self._parts.settings.handler, messages, argument):
                 raise HandlerKindError(

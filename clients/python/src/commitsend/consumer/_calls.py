@@ -4,7 +4,7 @@ import json
 from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import timedelta
-from functools import cache
+from functools import cache, partial
 
 from .. import _mysql
 from .._envelope import TOMBSTONE, to_text
@@ -12,8 +12,10 @@ from .._errors import mysql_number, sqlstate
 from .._sql import Query, Rows
 from ._job import Deferral, Job, envelope
 from ._received import EPOCH
+from ._report import event_type
 from ._settings import Settings
 from ._state import State
+from ._trace import storable
 
 _TYPES = {
     "inbox_check": "text",
@@ -33,6 +35,8 @@ _TYPES = {
     "inbox_heartbeat": "text text text bigint",
     "inbox_fetch_lanes": "text uuid text integer integer",
     "inbox_run_heartbeat": "text text uuid text bigint bigint",
+    "inbox_run_report": "text uuid text",
+    "inbox_record_failure": "text uuid text text",
     "report_consumer": "text timestamptz bigint text",
     "prune_inbox": "text interval integer",
 }
@@ -53,7 +57,6 @@ VERIFY = (
 _STATEMENTS = {
     "inbox_verify": VERIFY,
     "isolation": "select current_setting('transaction_isolation')",
-    "read_committed": "set transaction isolation level read committed",
 }
 _INVALID_TEXT = "22P02"
 _MYSQL_SIGNAL = 1644
@@ -65,6 +68,8 @@ _MYSQL_SET_MIN = 4
 
 FETCHES = ("inbox_fetch", "inbox_fetch_lanes")
 CLAIMS = ("inbox_claim", "inbox_claim_recorded")
+# A call with one of these names sets that isolation level for its transaction.
+LEVELS = ("read committed", "repeatable read", "serializable")
 
 
 @dataclass(slots=True)
@@ -78,6 +83,8 @@ class Call:
         return self.function in FETCHES
 
     def query(self, schema: str, mysql: bool = False) -> Query:
+        if self.function in LEVELS:
+            return Query(f"set transaction isolation level {self.function}")
         if not mysql:
             return Query(_template(self.function), self.arguments, schema)
         rates = (None, None) if self.function == "report_consumer" else ()
@@ -142,6 +149,10 @@ class Calls:
     def peek(self, jobs: list[Job], recorded: bool) -> Call:
         return call("inbox_peek", self._consumer, _references(jobs), jobs[0].attempts, recorded)
 
+    def record_failure(self, job: Job, trace: str | None, encoding: str) -> Call:
+        texts = storable(event_type(job), encoding), trace and storable(trace, encoding)
+        return call("inbox_record_failure", self._consumer, job.message.id.hex, *texts)
+
     def draining(self, jobs: list[Job]) -> Call:
         return call("inbox_draining", self._consumer, _references(jobs))
 
@@ -159,11 +170,7 @@ def ended_transaction(error: BaseException) -> bool:
 
 def defer(settings: Settings, job: Job, deferral: Deferral, encoding: str, has_queue: bool) -> Call:
     """Returns the call that stores a job, with text that a database in `encoding` can store."""
-
-    def clean(text: str) -> str:
-        return text.replace("\0", "\ufffd").encode(encoding, "replace").decode()
-
-    message = job.message
+    message, clean = job.message, partial(storable, encoding=encoding)
     headers = {clean(name): clean(value) for name, value in message.headers.items()}
     if message.tombstone:
         headers[TOMBSTONE] = "true"

@@ -1,166 +1,27 @@
-"""The consumers and their options."""
+"""The consumers, and the ways to start and stop them."""
 
 import asyncio
 import inspect
 import signal
-import socket
 import threading
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator
 from contextlib import contextmanager
-from datetime import timedelta
-from typing import Any, ClassVar, Literal, TypeVar
+from functools import partial
+from typing import ClassVar, Self
 
-from .._message import require_text
+from ._background import Background
 from ._database import AsyncDatabase, Database
-from ._delivery import Delivery
 from ._engine import Engine
 from ._log import log
-from ._received import DeadLetter, ReceivedMessage
+from ._options import Options
 from ._runtime import Runtime, Tasks, Threads
-from ._settings import Settings
-from ._source import Feed, NoBroker, Source, Subscription
+from ._source import Feed, NoBroker, Source
 from ._state import Health, State
-from ._url import is_inbox, parse_url
-
-Tx = TypeVar("Tx")
-Input = TypeVar("Input")
-Handler = Callable[[Input, Tx], object] | Callable[[Input, Delivery[Tx]], object]
-
-_NAME_BYTES = 63
-_PREFETCH_MAX = 65_535
-# About 31 years. A longer duration would overflow a thread's wait or the database's time.
-_SECONDS_MAX = 1e9
 
 
-class _BaseConsumer:
-    _database_type: ClassVar[type]
-
-    def __init__(
-        self,
-        name: str,
-        handler: Handler[ReceivedMessage, Tx] | None = None,
-        *,
-        broker: str | None = None,
-        source: str | Sequence[str] = (),
-        database: Database[Tx] | AsyncDatabase[Tx],
-        batch_handler: Handler[list[ReceivedMessage], Tx] | None = None,
-        batch_size: int = 256,
-        transactional: bool = True,
-        workers: int = 4,
-        connections: int | None = None,
-        max_attempts: int = 12,
-        initial_backoff: timedelta = timedelta(seconds=1),
-        max_backoff: timedelta = timedelta(minutes=5),
-        handler_timeout: timedelta = timedelta(minutes=10),
-        on_dead: Literal["skip", "block_key"] = "skip",
-        on_dead_letter: Callable[[DeadLetter], object] | None = None,
-        on_unknown_type: Literal["retry", "dead_letter"] = "retry",
-        max_pending: int = 1000,
-        id_header: str | None = None,
-        instance: str | None = None,
-        report_interval: timedelta = timedelta(seconds=10),
-        inbox_retention: timedelta | None = None,
-        shutdown_timeout: timedelta = timedelta(seconds=10),
-        schema: str = "outbox",
-        client_config: Mapping[str, Any] | None = None,
-    ) -> None:
-        """Validates the options. It does not connect.
-
-        Args:
-            name: The consumer's name in the inbox, and its Kafka consumer group.
-            handler: Applies a message through `tx`. It must not commit or roll back.
-            broker: A kafka://, kafkas://, amqp:// or amqps:// URL. Without one, or with "inbox:",
-                the consumer reads only its queue in the database.
-            source: Kafka topics or one RabbitMQ queue. RabbitMQ's default is the URL's `queue`.
-            database: A `Database` for a `Consumer`, or an `AsyncDatabase` for an `AsyncConsumer`.
-            batch_handler: Applies a list of messages in one transaction, instead of `handler`.
-            batch_size: The most messages for one call of `batch_handler`.
-            transactional: With False, the handler gets a `Delivery` in place of `tx`. It holds no
-                connection, and runs at least once.
-            workers: The number of handlers at a time.
-            connections: The connections that handlers without a transaction share. The default is
-                `workers`, but at most 8, and two fewer than the pool has.
-            max_attempts: The attempts before a message is dead-lettered.
-            initial_backoff: The wait after the first failed attempt. It doubles after each one.
-            max_backoff: The longest wait between attempts.
-            handler_timeout: The longest that one call of the handler may take.
-            on_dead: "block_key" holds a key until its dead letter is redriven or deleted.
-            on_dead_letter: Receives each `DeadLetter` after it is committed.
-            on_unknown_type: "retry" lets a message without a handler wait for a newer process.
-            max_pending: The most unfinished messages from the broker in memory.
-            id_header: A header with the message's UUID, such as "id" for Debezium's format.
-            instance: This process's name in progress reports. The default is the host name.
-            report_interval: The time between progress reports.
-            inbox_retention: Prune inbox entries older than this. The default keeps them all.
-            shutdown_timeout: How long a shutdown waits for running handlers.
-            schema: The outbox schema. It does not apply to MySQL.
-            client_config: Settings for librdkafka, or arguments for `pika.ConnectionParameters`.
-        """
-        if (handler is None) == (batch_handler is None):
-            raise TypeError("pass either handler or batch_handler")
-        self._check_function("handler", handler)
-        self._check_function("batch_handler", batch_handler)
-        self._check_function("on_dead_letter", on_dead_letter)
-        if not isinstance(database, self._database_type):
-            kind = self._database_type.__name__
-            raise TypeError(f"database must be of type {kind}, such as {kind}.psycopg(url)")
-        self._new_link = database._link
-        if _count("max_pending", max_pending) > _PREFETCH_MAX:
-            raise ValueError(f"max_pending must be at most {_PREFETCH_MAX}")
-        if on_dead not in ("skip", "block_key"):
-            raise ValueError(f'on_dead must be "skip" or "block_key", not {on_dead!r}')
-        if on_unknown_type not in ("retry", "dead_letter"):
-            raise ValueError(
-                f'on_unknown_type must be "retry" or "dead_letter", not {on_unknown_type!r}'
-            )
-        if not isinstance(transactional, bool):
-            raise TypeError(f"transactional must be True or False, not {transactional!r}")
-        if transactional and connections is not None:
-            raise TypeError(
-                "connections needs transactional=False. Hint: otherwise each worker has its own "
-                "connection, so set workers"
-            )
-        if instance is None:
-            instance = socket.gethostname().encode()[:_NAME_BYTES].decode(errors="ignore") or "-"
-        _count("batch_size", batch_size)
-        _name("name", name)
-        if broker is None and source:
-            raise TypeError('source needs a broker. Hint: pass its URL as broker, or "inbox:"')
-        self._subscription = None
-        if broker is not None and not is_inbox(require_text("broker", broker), name):
-            self._subscription = Subscription(
-                consumer=name,
-                url=parse_url(broker),
-                names=[source] if isinstance(source, str) else list(source),
-                id_header=id_header,
-                max_pending=max_pending,
-                client_config=client_config or {},
-            )
-        self._settings = Settings(
-            consumer=name,
-            schema=require_text("schema", schema),
-            instance=_name("instance", instance),
-            has_broker=self._subscription is not None,
-            handler=batch_handler or _for_one(handler),
-            on_dead_letter=on_dead_letter,
-            transactional=transactional,
-            workers=_count("workers", workers),
-            connections=None if connections is None else _count("connections", connections),
-            batch_size=1 if batch_handler is None else batch_size,
-            max_attempts=_count("max_attempts", max_attempts),
-            max_pending=max_pending,
-            block_key=on_dead == "block_key",
-            retries_unknown_type=on_unknown_type == "retry",
-            initial_backoff=_seconds("initial_backoff", initial_backoff),
-            max_backoff=_seconds("max_backoff", max_backoff),
-            handler_timeout=_seconds("handler_timeout", handler_timeout),
-            report_interval=_seconds("report_interval", report_interval),
-            inbox_retention=(
-                None if inbox_retention is None else _seconds("inbox_retention", inbox_retention)
-            ),
-            shutdown_timeout=_seconds("shutdown_timeout", shutdown_timeout),
-        )
-        self._state = State(name)
+class _BaseConsumer(Options):
+    _runtime_type: ClassVar[type[Runtime]]
+    _background: Background | None = None
 
     def stop(self) -> None:
         """Makes `run` return. Safe from any thread and from a signal handler. Does not wait."""
@@ -170,9 +31,36 @@ class _BaseConsumer:
         """Returns the consumer's state without any I/O. Safe from any thread."""
         return self._state.health()
 
-    def _check_function(self, option: str, function: object) -> None:
-        if function is not None and not callable(function):
-            raise TypeError(f"{option} must be a function")
+    async def __aenter__(self) -> Self:
+        """Runs the consumer during the block, such as a server's lifespan. It handles no signals.
+
+        Raises:
+            ConsumerError: As from `run`. The end of the block raises one that occurs later.
+        """
+        background = self._start()
+        try:
+            await asyncio.to_thread(background.wait_started)
+        except BaseException:
+            await self.__aexit__()
+            raise
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await asyncio.to_thread(self._finish)
+
+    def _start(self) -> Background:
+        if self._background is not None:
+            raise RuntimeError("the consumer is already running. Hint: enter it once at a time")
+        # An application's tests start and stop it many times.
+        self._state = State(self._settings.consumer)
+        self._background = Background(partial(self._run, self._runtime_type()), self._state)
+        return self._background
+
+    def _finish(self) -> None:
+        self.stop()
+        background, self._background = self._background, None
+        if background is not None:
+            background.join()
 
     def _run(self, runtime: Runtime) -> None:
         Engine(self._settings, runtime, self._new_link, self._state).run(self._open_source)
@@ -182,7 +70,7 @@ class _BaseConsumer:
             name = self._settings.consumer
             log.info('consumer "%s": has no broker, and reads only its queue in the database', name)
             return NoBroker()
-        if self._subscription.url.scheme.startswith("kafka"):
+        if self._settings.source_kind == "kafka":
             from ._kafka import KafkaSource
 
             return KafkaSource(self._subscription, feed)
@@ -210,6 +98,20 @@ class Consumer(_BaseConsumer):
     """Runs `handler(message, tx)` on worker threads, in one transaction with the inbox."""
 
     _database_type = Database
+    _runtime_type = Threads
+
+    def __enter__(self) -> Self:
+        """`async with` for an application without an event loop."""
+        background = self._start()
+        try:
+            background.wait_started()
+        except BaseException:
+            self._finish()
+            raise
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._finish()
 
     def run(self, *, handle_signals: bool = True) -> None:
         """Consumes until `stop` is called, then shuts down gracefully.
@@ -233,6 +135,7 @@ class AsyncConsumer(_BaseConsumer):
     """Awaits `handler(message, tx)` in asyncio tasks, in one transaction with the inbox."""
 
     _database_type = AsyncDatabase
+    _runtime_type = Tasks
 
     async def run(self, *, handle_signals: bool = True) -> None:
         """Consumes until `stop` is called or the task is cancelled. See `Consumer.run`."""
@@ -245,25 +148,3 @@ class AsyncConsumer(_BaseConsumer):
                 self.stop()
                 await asyncio.shield(running)
                 raise
-
-
-def _for_one(handler: Any) -> Callable[[list[ReceivedMessage], Any], object]:
-    return lambda messages, tx: handler(messages[0], tx)
-
-
-def _name(option: str, value: str) -> str:
-    if not 1 <= len(require_text(option, value).encode()) <= _NAME_BYTES:
-        raise ValueError(f"{option} must be 1 to {_NAME_BYTES} bytes long")
-    return value
-
-
-def _count(option: str, value: object) -> int:
-    if not isinstance(value, int) or value < 1:
-        raise ValueError(f"{option} must be a positive integer, not {value!r}")
-    return value
-
-
-def _seconds(option: str, value: object) -> float:
-    if not isinstance(value, timedelta) or value <= timedelta(0):
-        raise ValueError(f"{option} must be a positive timedelta, not {value!r}")
-    return min(value.total_seconds(), _SECONDS_MAX)

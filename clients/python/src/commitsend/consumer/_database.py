@@ -1,7 +1,7 @@
 """The database in which a consumer runs its handler."""
 
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
 from ._link import NewLink
 
@@ -12,9 +12,16 @@ if TYPE_CHECKING:
     from psycopg2.extensions import connection as Psycopg2Connection  # noqa: N812
     from pymysql import Connection as MySQLConnection
     from sqlalchemy import Engine
-    from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession
-    from sqlalchemy.orm import Session
+    from sqlalchemy.ext.asyncio import (
+        AsyncEngine,
+        AsyncSession,
+        async_scoped_session,
+        async_sessionmaker,
+    )
+    from sqlalchemy.orm import Session, scoped_session, sessionmaker
 
+S = TypeVar("S", bound="Session")
+AsyncS = TypeVar("AsyncS", bound="AsyncSession")
 Tx_co = TypeVar("Tx_co", covariant=True)
 
 
@@ -51,17 +58,28 @@ class Database(Generic[Tx_co]):
         check_options(connect_options)
         return Database(lambda schema: PyMySQLLink(schema, connect_options))
 
+    @overload
     @staticmethod
-    def sqlalchemy(engine: "Engine", **session_options: Any) -> "Database[Session]":
-        """The handler receives a new `Session(**session_options)` on a connection of `engine`."""
+    def sqlalchemy(engine: "Engine", **session_options: Any) -> "Database[Session]": ...
+
+    @overload
+    @staticmethod
+    def sqlalchemy(
+        engine: "sessionmaker[S] | scoped_session[S]", **session_options: Any
+    ) -> "Database[S]": ...
+
+    @staticmethod
+    def sqlalchemy(engine: object, **session_options: Any) -> "Database[Any]":
+        """The handler receives a new session from your session factory, or else on your engine.
+
+        A scoped session returns that session while the handler's transaction lasts.
+        """
         from sqlalchemy import Engine
         from sqlalchemy.orm import sessionmaker
 
-        from ._link_sqlalchemy import SQLAlchemyLink, SQLAlchemyPool, with_defaults
+        from ._link_sqlalchemy import links
 
-        sessions = sessionmaker(**with_defaults(engine, Engine, session_options))
-        pool = SQLAlchemyPool(engine)
-        return Database(lambda schema: SQLAlchemyLink(schema, engine, sessions, pool))
+        return Database(links(engine, Engine, sessionmaker, session_options))
 
     @staticmethod
     def django(using: str = "default") -> "Database[BaseDatabaseWrapper]":
@@ -106,13 +124,26 @@ class AsyncDatabase(Generic[Tx_co]):
         check_options(connect_options)
         return AsyncDatabase(lambda schema: AsyncpgLink(schema, url, init, connect_options))
 
+    @overload
     @staticmethod
-    def sqlalchemy(engine: "AsyncEngine", **session_options: Any) -> "AsyncDatabase[AsyncSession]":
-        """The handler receives a new `AsyncSession(**session_options)` on `engine`."""
+    def sqlalchemy(
+        engine: "AsyncEngine", **session_options: Any
+    ) -> "AsyncDatabase[AsyncSession]": ...
+
+    @overload
+    @staticmethod
+    def sqlalchemy(
+        engine: "async_sessionmaker[AsyncS] | async_scoped_session[AsyncS]", **session_options: Any
+    ) -> "AsyncDatabase[AsyncS]": ...
+
+    @staticmethod
+    def sqlalchemy(engine: object, **session_options: Any) -> "AsyncDatabase[Any]":
+        """The handler receives a new session from your session factory, or else on your engine.
+
+        A scoped session returns that session while the handler's transaction lasts.
+        """
         from sqlalchemy.ext.asyncio import AsyncEngine, async_sessionmaker
 
-        from ._link_sqlalchemy import SQLAlchemyLink, SQLAlchemyPool, with_defaults
+        from ._link_sqlalchemy import links
 
-        sessions = async_sessionmaker(**with_defaults(engine, AsyncEngine, session_options))
-        pool = SQLAlchemyPool(engine)
-        return AsyncDatabase(lambda schema: SQLAlchemyLink(schema, engine, sessions, pool))
+        return AsyncDatabase(links(engine, AsyncEngine, async_sessionmaker, session_options))

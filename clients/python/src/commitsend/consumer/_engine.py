@@ -47,7 +47,8 @@ class Engine:
         self._scheduler = scheduler = Scheduler(settings.batch_size, settings.workers)
         self._maintenance = Maintenance(settings, runtime, scheduler, state)
         calls, queue = Calls(settings, state), self._maintenance.queue
-        self._parts = Parts(settings, state, runtime, calls, scheduler, queue, Completer(runtime))
+        completer, report = Completer(runtime), self._maintenance.report
+        self._parts = Parts(settings, state, runtime, calls, scheduler, queue, completer, report)
         self._sessions: dict[str, Session] = {}
         self._supervise_at = 0.0
         self._failure: BaseException | None = None

@@ -61,8 +61,11 @@ class ExitError(Exception):
     """User code raised `__cause__`, such as `SystemExit`, which must not end a worker."""
 
 
+def original(error: BaseException) -> BaseException:
+    """Returns the error that the consumer has wrapped, or else `error`."""
+    return (error.__cause__ or error) if isinstance(error, CommitError | ExitError) else error
+
+
 def describe(error: BaseException) -> str:
     """Returns the type, text and notes of `error`, even if its `__str__` fails."""
-    if isinstance(error, CommitError | ExitError):
-        error = error.__cause__ or error
-    return "".join(traceback.format_exception_only(error)).strip()
+    return "".join(traceback.format_exception_only(original(error))).strip()

@@ -36,6 +36,7 @@ class Deferral:
     uses_attempt: bool = True
     # Whether this process fetches as soon as the wait ends. Otherwise another may be first.
     plans_fetch: bool = True
+    trace: str | None = None
 
 
 @dataclass(eq=False, slots=True)
@@ -66,6 +67,8 @@ class Job:
     suspected_commit: Deferral | None = None
     # Failures that used no attempt.
     pauses: int = 0
+    # Its share of the time that its last handler took.
+    handler_ms: float = 0
     done: bool = False
     # It was applied or dead-lettered, so the next message of its lane may run.
     advanced: bool = False

@@ -69,6 +69,13 @@ class Link(ABC):
         await self.enter(self._transaction)
         return await self.fetch(call)
 
+    async def begin_handler(self, claim: Call, isolation: str | None) -> Rows:
+        """Begins the transaction that a handler receives as `tx`."""
+        if isolation is None:
+            return await self.begin(claim)
+        await self.begin(Call(isolation, ()))
+        return await self.fetch(claim)
+
     async def commit_one(self, call: Call) -> Rows:
         """Runs `call` in a transaction of its own, with as few round trips as possible."""
         rows = await self.begin(call)

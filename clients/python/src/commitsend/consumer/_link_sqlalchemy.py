@@ -2,29 +2,42 @@
 
 from collections.abc import Callable, Mapping
 from contextlib import AsyncExitStack, suppress
+from functools import partial
 from typing import Any
 
 from sqlalchemy import Connection, Engine, QueuePool, exc
 
 from .._drivers import no_transaction
+from .._drivers.bridge import entered
 from .._drivers.sqlalchemy import MYSQL_DIALECTS, SQLAlchemy
 from .._errors import TransactionAbortedError
 from .._sql import Query, Rows
-from ._calls import FETCHES, Call
-from ._link import Link, settle
+from ._calls import FETCHES, LEVELS, Call
+from ._link import Link, NewLink, settle
 from ._pool import Pool
+from ._sessions_sqlalchemy import as_current, is_scoped, joined_session
 
 _DIALECTS = ("postgresql", *MYSQL_DIALECTS)
 
 
-def with_defaults(engine: object, kind: type, options: Mapping[str, Any]) -> dict[str, Any]:
-    """Validates `engine`, and returns the options of sessions that cannot commit on their own."""
+def links(given: Any, kind: type, factory_kind: type[Any], options: Mapping[str, Any]) -> NewLink:
+    """Validates `given`: an engine of `kind`, a factory of its sessions, or a scoped session."""
+    factory = given.session_factory if is_scoped(given) else given
+    if isinstance(factory, kind):
+        factory = factory_kind(factory, **options)
+        options = {}
+    configured = {**getattr(factory, "kw", {}), **options}
+    engine = configured.get("bind")
     dialect = getattr(engine, "dialect", None)
     if not isinstance(engine, kind) or getattr(dialect, "name", "") not in _DIALECTS:
-        raise TypeError(f"engine must be a SQLAlchemy {kind.__name__} for PostgreSQL or MySQL")
-    if options.get("binds"):
+        raise TypeError(
+            f"engine must be a SQLAlchemy {kind.__name__} for PostgreSQL or MySQL. Hint: you can "
+            f"also pass your {factory_kind.__name__} or scoped session, if its bind is one"
+        )
+    if configured.get("binds"):
         raise ValueError("binds is not supported: the handler must write in one transaction")
-    return {**options, "join_transaction_mode": "rollback_only"}
+    sessions, pool = partial(joined_session, factory, options=options), SQLAlchemyPool(engine)
+    return lambda schema: SQLAlchemyLink(schema, engine, sessions, given, pool)
 
 
 class SQLAlchemyPool(Pool):
@@ -52,13 +65,16 @@ class SQLAlchemyLink(Link):
 
     pool: Pool
 
-    def __init__(self, schema: str, engine: Any, sessions: Callable[..., Any], pool: Pool) -> None:
+    def __init__(
+        self, schema: str, engine: Any, sessions: Callable[..., Any], scope: object, pool: Pool
+    ) -> None:
         super().__init__(schema)
         self.pool = pool
         self.mysql = engine.dialect.name in MYSQL_DIALECTS
         self._engine = engine
         self._is_async = not isinstance(engine, Engine)
         self._sessions = sessions
+        self._scope = scope
         self._connection: Any = None
         self._kept = AsyncExitStack()
         self._root: Any = None
@@ -81,12 +97,18 @@ class SQLAlchemyLink(Link):
             transaction.callback(setattr, self.raw, "prepare_threshold", threshold)
             self.raw.prepare_threshold = None
         self._root = await enter(self._connection.begin())
-        self.tx = await enter(self._sessions(bind=self._connection))
+
+    async def begin_handler(self, claim: Call, isolation: str | None) -> Rows:
+        rows = await super().begin_handler(claim, isolation)
+        session = entered(self._sessions(self._connection), self._is_async)
+        self.tx = await self._transaction.enter_async_context(session)
+        self._transaction.enter_context(as_current(self._scope, self.tx))
+        return rows
 
     async def begin(self, call: Call) -> Rows:
         await self.enter(self._transaction)
         # On asyncpg the check is a query, which costs a round trip and fixes the isolation level.
-        checks = call.function not in (*FETCHES, "read_committed")
+        checks = call.function not in (*FETCHES, *LEVELS)
         if checks and await self._call(lambda connection: SQLAlchemy(connection).autocommits()):
             raise no_transaction("the consumer")
         return await self.fetch(call)

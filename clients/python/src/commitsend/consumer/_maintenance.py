@@ -7,9 +7,10 @@ import time
 from .._envelope import to_text
 from .._errors import is_setup_error, sqlstate
 from .._sql import Rows
-from ._calls import Call, Calls, call
+from ._calls import Call, Calls, call, text_of
 from ._errors import ConsumerError, describe
 from ._queue import Queue
+from ._report import Report
 from ._runtime import Runtime
 from ._scheduler import Scheduler
 from ._session import Session, no_response
@@ -20,6 +21,8 @@ _STATEMENT_SECONDS = 30
 _TRANSACTION_ACTIVE = "25001"
 _PRUNE_ROWS = 10_000
 _PRUNE_SECONDS = 600
+# Only the response to a report ends a pause.
+_PAUSED_REPORT_SECONDS = 2
 
 
 class Maintenance:
@@ -28,6 +31,7 @@ class Maintenance:
     ) -> None:
         self.started = False
         self.queue = Queue(settings, scheduler, state, self.wake)
+        self.report = Report(settings, scheduler, state)
         self._settings = settings
         self._scheduler = scheduler
         self._state = state
@@ -118,6 +122,8 @@ class Maintenance:
         self.started = self.started or await self._heartbeat(session, "start")
         with self._lock:
             self._checked, self._check_wanted = self.started, not self.started
+        if self.started:
+            self._state.checked.set()
         return self.started
 
     async def _inspect_schema(self, session: Session) -> bool:
@@ -194,12 +200,18 @@ class Maintenance:
             self._reported_progress = progress
 
     async def _heartbeat(self, session: Session, event: str, *before: Call) -> bool:
-        lost = self._state.lost
-        heartbeat = self._calls.heartbeat(event, lost - self._reported_lost)
-        rows = await self._run(session, "report progress", *before, heartbeat)
-        if rows is not None:
-            self._state.careful, self._reported_lost = bool(rows[0][0]), lost
-        return rows is not None
+        state, lost = self._state, self._state.lost
+        calls = [*before, self._calls.heartbeat(event, lost - self._reported_lost)]
+        if state.has_runs:
+            calls.append(call("inbox_run_report", state.consumer, state.run, self.report.to_json()))
+        results = await self._run_all(session, "report progress", *calls)
+        if results:
+            state.careful, self._reported_lost = bool(results[len(before)][0][0]), lost
+            if state.has_runs:
+                self.report.apply_response(text_of(results[-1]))
+        if self._scheduler.paused:
+            self._report_at = min(self._report_at, time.monotonic() + _PAUSED_REPORT_SECONDS)
+        return bool(results)
 
     async def _prune(self, session: Session) -> None:
         settings = self._settings
@@ -209,14 +221,17 @@ class Maintenance:
         if rows and rows[0][0] == _PRUNE_ROWS:
             self._prune_at = 0
 
-    async def _run(self, session: Session, action: str, *calls: Call) -> Rows | None:
-        """Returns the rows of the last call, or None after a failure."""
+    async def _run(self, session: Session, action: str, only: Call) -> Rows | None:
+        return next(iter(await self._run_all(session, action, only)), None)
+
+    async def _run_all(self, session: Session, action: str, *calls: Call) -> list[Rows]:
+        """Returns the rows of each call, or nothing after a failure."""
         try:
-            return (await session.transaction(_STATEMENT_SECONDS, *calls))[-1]
+            return await session.transaction(_STATEMENT_SECONDS, *calls)
         except Exception as error:
             reason = describe(error)
         await self._failed(session, action, reason)
-        return None
+        return []
 
     async def _failed(self, session: Session, action: str, reason: str) -> None:
         if await session.probe():

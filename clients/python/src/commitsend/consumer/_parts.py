@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from ._calls import Calls
 from ._completer import Completer
 from ._queue import Queue
+from ._report import Report
 from ._runtime import Runtime
 from ._scheduler import Scheduler
 from ._settings import Settings
@@ -20,3 +21,4 @@ class Parts:
     scheduler: Scheduler
     queue: Queue
     completer: Completer
+    report: Report

@@ -160,7 +160,7 @@ class Queue:
     def _room(self) -> int:
         """Returns the number of rows to ask for."""
         scheduler = self._scheduler
-        if scheduler.closed or scheduler.deferred_bytes > _BYTES_MAX:
+        if scheduler.closed or scheduler.paused or scheduler.deferred_bytes > _BYTES_MAX:
             return 0
         idle = scheduler.idle_workers()
         return self._window.room(scheduler.deferred, scheduler.deferred_batches, idle)

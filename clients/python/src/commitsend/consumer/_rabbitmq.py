@@ -188,7 +188,14 @@ class RabbitMQSource:
 
     def poll(self) -> None:
         try:
-            if self._session is not None:
+            if self._scheduler.paused and self._scheduler.is_idle():
+                # Deliveries that wait in memory would run into RabbitMQ's consumer timeout.
+                if self._session is not None:
+                    self.close()
+                    self._connect_at = time.monotonic() + backoff(1, 1)
+                self._state.fetched = self._state.broker_available = True
+                time.sleep(POLL_SECONDS)
+            elif self._session is not None:
                 self._acknowledge(self._session)
                 self._receive(self._session)
             elif self._may_connect():
@@ -215,7 +222,7 @@ class RabbitMQSource:
     def _may_connect(self) -> bool:
         if time.monotonic() < self._connect_at or self._scheduler.closed:
             return False
-        return self._feed.may_subscribe()
+        return self._feed.may_subscribe() and not self._scheduler.paused
 
     def _disconnect(self) -> None:
         self._scheduler.drop(self._tags)

@@ -6,10 +6,13 @@ instead of suspending, so they need no event loop.
 
 import asyncio
 import inspect
+import sys
 import threading
+import traceback
 from collections.abc import AsyncIterator, Callable, Coroutine
 from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext, suppress
+from types import FrameType
 from typing import Any, Protocol
 
 from .._inbox import reject_coroutine
@@ -37,6 +40,9 @@ class Runtime(Protocol):
 
     def canceller(self) -> Callable[[], object]:
         """Returns a function that cancels the caller, if that is possible."""
+
+    def frames(self) -> Callable[[], list[FrameType]]:
+        """Returns a function for any thread, which lists the caller's frames, innermost first."""
 
     def cancellable(self) -> AbstractAsyncContextManager[Callable[[], object]]:
         """Yields a function for any thread, which fails only the block, if that is possible."""
@@ -73,6 +79,15 @@ class Threads:
 
     def canceller(self) -> Callable[[], object]:
         return lambda: None
+
+    def frames(self) -> Callable[[], list[FrameType]]:
+        thread = threading.get_ident()
+
+        def read() -> list[FrameType]:
+            innermost = sys._current_frames().get(thread)
+            return [frame for frame, _ in traceback.walk_stack(innermost)] if innermost else []
+
+        return read
 
     def cancellable(self) -> AbstractAsyncContextManager[Callable[[], object]]:
         return nullcontext(lambda: None)
@@ -125,6 +140,21 @@ class Tasks:
         task = asyncio.current_task()
         assert task is not None
         return task.cancel
+
+    def frames(self) -> Callable[[], list[FrameType]]:
+        task = asyncio.current_task()
+        assert task is not None
+
+        def read() -> list[FrameType]:
+            # `Task.get_stack` has only the outermost frame of a task that waits.
+            frames = []
+            awaited: object = task.get_coro()
+            while (frame := getattr(awaited, "cr_frame", None)) is not None:
+                frames.append(frame)
+                awaited = getattr(awaited, "cr_await", None)
+            return frames[::-1]
+
+        return read
 
     @asynccontextmanager
     async def cancellable(self) -> AsyncIterator[Callable[[], object]]:

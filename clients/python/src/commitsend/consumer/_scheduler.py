@@ -22,6 +22,7 @@ class Scheduler:
 
     def __init__(self, batch_size: int = 1, workers: int = 1) -> None:
         self.closed = False
+        self.paused = False
         # The number of jobs that have ended.
         self.progress = 0
         # The unfinished jobs from the database's queue, their size, and their running batches.
@@ -89,11 +90,11 @@ class Scheduler:
                     self._timekeeper = None
                 if self.closed:
                     return []
-                if batch := self._gather():
+                if not self.paused and (batch := self._gather()):
                     self._wake_one()
                     return batch
                 self._idle.add(signal)
-                if self._sleeping and self._timekeeper is None:
+                if self._sleeping and self._timekeeper is None and not self.paused:
                     self._timekeeper, wait = signal, self._sleeping[0][0] - time.monotonic()
             await signal.wait(wait)
 
@@ -194,6 +195,16 @@ class Scheduler:
     def oldest(self) -> datetime | None:
         """Returns the time of the oldest unfinished message."""
         return min((job.message.time for job in self.jobs()), default=None)
+
+    def set_paused(self, paused: bool) -> None:
+        """While it is paused, no batch starts, and so `give_back` frees the queue's jobs."""
+        with self._lock:
+            self.paused = paused
+            self._wake_one()
+
+    def is_idle(self) -> bool:
+        with self._lock:
+            return not self._running
 
     def close(self) -> None:
         """Starts no further batch, and discards the queue's jobs that wait."""

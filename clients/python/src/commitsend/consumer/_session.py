@@ -5,6 +5,7 @@ import threading
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
+from types import FrameType, TracebackType
 from typing import NoReturn, TypeVar
 
 from .._errors import NoTransactionError, add_hint, is_setup_error
@@ -17,6 +18,7 @@ from ._errors import ConsumerError, describe
 from ._link import Link
 from ._runtime import Runtime
 from ._state import State
+from ._trace import traceback_of
 
 T = TypeVar("T")
 Work = Callable[["Session"], Awaitable[None]]
@@ -53,9 +55,13 @@ class Session:
         self.abandoned = False
         self._interrupted = runtime.signal()
         self._cancel: Callable[[], object] = lambda: None
+        self._frames: Callable[[], list[FrameType]] = list
+        # Where it was when it was abandoned.
+        self.stuck_at: TracebackType | None = None
 
     async def run(self, work: Work) -> None:
         self._cancel = self._runtime.canceller()
+        self._frames = self._runtime.frames()
         _cancellation.current.set(self.cancelled)
         try:
             await work(self)
@@ -87,7 +93,8 @@ class Session:
     def abandon(self, now: float = math.inf) -> bool:
         """Abandons the session if its deadline is at or before `now`, and returns whether."""
         with self._lock:
-            if self._deadline <= now:
+            if self._deadline <= now and not self.abandoned:
+                self.stuck_at = traceback_of(self._frames())
                 self.abandoned = True
                 self.cancelled.set()
             return self.abandoned
@@ -154,7 +161,7 @@ class Session:
         async def transaction() -> list[Rows]:
             try:
                 if self._state.lowers_isolation:
-                    await self.link.begin(call("read_committed"))
+                    await self.link.begin(call("read committed"))
                     results = [await self.link.fetch(first)]
                 elif more:
                     results = [await self.link.begin(first)]

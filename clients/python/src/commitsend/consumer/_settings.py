@@ -15,10 +15,14 @@ class Settings:
     consumer: str
     schema: str
     instance: str
-    has_broker: bool
+    # "inbox", "kafka" or "rabbitmq".
+    source_kind: str
+    topics: tuple[str, ...]
     handler: Callable[[list[ReceivedMessage], Any], object]
     on_dead_letter: Callable[[DeadLetter], object] | None
     transactional: bool
+    # None keeps the level of the connection.
+    isolation: str | None
     workers: int
     # None leaves the number to the engine, which knows the pool.
     connections: int | None
@@ -33,6 +37,10 @@ class Settings:
     report_interval: float
     inbox_retention: float | None
     shutdown_timeout: float
+
+    @property
+    def has_broker(self) -> bool:
+        return self.source_kind != "inbox"
 
     @property
     def statement_timeout(self) -> float:

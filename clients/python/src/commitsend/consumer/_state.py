@@ -39,6 +39,8 @@ class State:
         self.stopping = False
         self.stop_cause = ""
         self.stopped = False
+        # The first check of the database has passed, found an outage, or ended the consumer.
+        self.checked = threading.Event()
         self.mysql = False
         # A process of this consumer crashed lately, so each attempt is recorded before it begins.
         self.careful = False
@@ -78,6 +80,7 @@ class State:
         with self._lock:
             is_new, self.database_available = self.database_available, False
         if is_new:
+            self.checked.set()
             self.metrics.count("inbox_outages")
         if isinstance(error, PoolExhaustedError):
             self.pool_exhausted(error)

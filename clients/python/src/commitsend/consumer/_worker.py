@@ -1,33 +1,28 @@
 """Runs attempts, and acts on their outcomes (consumer/README.md)."""
 
-import itertools
 import time
 from collections.abc import Hashable
 from dataclasses import replace
 
 from .._envelope import to_text
-from .._errors import sqlstate
-from .._sql import Rows
 from ._attempt import Attempt, Failure, Outcome
 from ._attempt_without_transaction import AttemptWithoutTransaction
-from ._calls import defer, text_of
+from ._calls import text_of
 from ._errors import describe
 from ._job import Deferral, Job
 from ._log import log
 from ._parts import Parts
 from ._received import DeadLetter
+from ._requeue import next_group, requeue
 from ._retries import awaits_deploy, failed_attempt, postponement
 from ._session import Session, Work, no_response
 from ._settings import backoff
 from ._verdict import Verdict
 
-_UNTRANSLATABLE = "22P05"
 _OUTAGE_BACKOFF_SECONDS = (1, 30)
 # How long a broker's job waits in memory for its key to leave the queue, and between two claims.
 _DRAIN_SECONDS = 5
 _DRAIN_PAUSE_MIN_SECONDS, _DRAIN_PAUSE_MAX_SECONDS = 0.01, 0.5
-# The most requeues in one transaction, which keeps their lane locked.
-_REQUEUES_MAX = 64
 
 
 class Worker:
@@ -53,10 +48,15 @@ class Worker:
         attempt, began_at = self._new_attempt(self._parts, session, batch), time.monotonic()
 
         async def resume(successor: Session) -> None:
-            await self._settle(successor, batch, await attempt.resume(successor))
+            self._parts.report.end(attempt.ran)
+            outcome = await attempt.resume(successor)
+            if isinstance(outcome, Failure) and outcome.error.__traceback__ is None:
+                outcome.error.__traceback__ = session.stuck_at
+            await self._settle(successor, batch, outcome)
 
         self._on_timeout(session, resume)
         outcome = await attempt.run()
+        self._parts.report.end(attempt.ran)
         if attempt.ran and batch[0].deferred:
             self._queue.sample(time.monotonic() - began_at)
         await self._settle(session, batch, outcome)
@@ -90,9 +90,10 @@ class Worker:
         state, held_up = self._state, []
         if verdicts:
             state.database_available = True
-        if times := [job.message.time for job, each in verdicts.items() if each is Verdict.APPLY]:
-            state.metrics.count("applied", len(times))
-            state.metrics.lag(min(times))
+        if applied := [job for job, each in verdicts.items() if each is Verdict.APPLY]:
+            state.metrics.count("applied", len(applied))
+            state.metrics.lag(min(job.message.time for job in applied))
+            self._parts.report.count(applied, applied=True)
         for job, verdict in verdicts.items():
             after_commit = Verdict.WAITING if job.deferred else Verdict.DUPLICATE
             if verdict is Verdict.DEFER:
@@ -164,10 +165,11 @@ class Worker:
             self._try_again(batch, failure)
             return
         if len(batch) == 1 or ended_by_handler:
+            self._parts.report.count(failure.ran, applied=False)
             for job in failure.ran:
                 job.deferral = failed_attempt(settings, state, job, failure)
                 text = f"attempt {job.message.attempt} of message {job.message.id} failed"
-                state.warn(text, failure.error)
+                state.warn(f'{text} (event type "{job.message.type}")', failure.error)
         else:
             if not awaits_deploy(settings, failure.error):
                 state.warn(f"splitting a batch of {len(batch)}: {describe(failure.error)}")
@@ -219,11 +221,11 @@ class Worker:
         backoffs = []
         left = [(job, job.deferral) for job in batch if job.deferral is not None and not job.done]
         while left:
-            group = self._next_group(left)
+            group = next_group(self._state, left)
             del left[: len(group)]
             self._fail_on_timeout(session, batch, Failure(no_response()))
             try:
-                results = await self._defer(session, group)
+                results = await requeue(self._parts, session, group)
             except Exception as error:
                 await self._failed(session, batch, Failure(error))
                 return
@@ -245,39 +247,12 @@ class Worker:
                     self._state.metrics.count("duplicates")
         self._release(batch, pause, *backoffs)
 
-    def _next_group(self, left: list[tuple[Job, Deferral]]) -> list[tuple[Job, Deferral]]:
-        """Returns the first jobs that can share a transaction without a risk of deadlock."""
-
-        def only_waits(entry: tuple[Job, Deferral]) -> bool:
-            job, deferral = entry
-            return deferral.error is None and not job.pauses and job.lane == left[0][0].lane
-
-        # On MySQL, a second call could read from the first one's snapshot.
-        if self._state.mysql or not self._state.has_queue:
-            return left[:1]
-        return list(itertools.takewhile(only_waits, left[:_REQUEUES_MAX])) or left[:1]
-
-    async def _defer(self, session: Session, group: list[tuple[Job, Deferral]]) -> list[Rows]:
-        async def attempt(encoding: str) -> list[Rows]:
-            has_queue = self._state.has_queue
-            calls = [defer(self._settings, *entry, encoding, has_queue) for entry in group]
-            return await session.transaction(self._seconds, *calls)
-
-        try:
-            return await attempt("utf-8")
-        except Exception as error:
-            unencodable = isinstance(error.__cause__ or error, UnicodeError)
-            if not unencodable and sqlstate(error) != _UNTRANSLATABLE:
-                raise
-        return await attempt("ascii")  # The database is not in UTF-8.
-
     async def _report_dead_letter(
         self, session: Session, batch: list[Job], letter: DeadLetter
     ) -> None:
         settings, id = self._settings, letter.message.id
-        log.error(
-            'consumer "%s": dead-lettered message %s: %s', settings.consumer, id, letter.error
-        )
+        line = 'consumer "%s": dead-lettered message %s: %s (event type "%s")'
+        log.error(line, settings.consumer, id, letter.error, letter.message.type)
         self._state.metrics.count("dead")
         if settings.on_dead_letter is None:
             return
