@@ -174,11 +174,11 @@ def test_message_commits_and_rolls_back_with_the_transaction(run, observer):
                 async with db.transaction():
                     with capture(observer) as early:
                         async with db.capture() as uncommitted:
-                            id = await db.enqueue("orders.placed", {"z": "é%s", "a": 1}, key=42)
+                            id = await db.enqueue("orders", {"z": "é%s", "a": 1}, key=42)
         assert early == []
         assert committed == seen == uncommitted
         assert [(m.id, m.topic, m.key, m.payload, m.content_type) for m in committed] == [
-            (id, "orders.placed", "42", '{"z":"é%s","a":1}'.encode(), "application/json")
+            (id, "orders", "42", '{"z":"é%s","a":1}'.encode(), "application/json")
         ]
 
     run(scenario)

@@ -19,7 +19,7 @@ ID = UUID("0192b7c4-0000-7000-8000-000000000001")
 NOW = datetime(2030, 1, 1, tzinfo=UTC)
 NAIVE = NOW.replace(tzinfo=None)
 VECTORS = Path(__file__).parents[2] / "conformance/vectors"
-Topic = Enum("Topic", {"PLACED": "orders.placed"}, type=str)
+Topic = Enum("Topic", {"PLACED": "orders"}, type=str)
 
 
 @dataclass
@@ -82,7 +82,7 @@ def test_portable_json_rejects_what_it_cannot_represent():
 def test_string_enums_stand_for_their_values(tx):
     with capture(tx) as sent:
         enqueue(tx, Topic.PLACED, 1, key=Topic.PLACED, headers={"x": Topic.PLACED})
-    assert [sent[0].topic, sent[0].key, sent[0].headers["x"]] == ["orders.placed"] * 3
+    assert [sent[0].topic, sent[0].key, sent[0].headers["x"]] == ["orders"] * 3
 
 
 @pytest.mark.parametrize(
