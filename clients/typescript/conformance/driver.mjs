@@ -92,6 +92,7 @@ async function write({ id, topic, key, payload, attempt, tombstone, headers }, t
   const [, verb, statements] = /^(\S+) ?(.*)$/s.exec(result);
   if (verb === "retry-after") throw new RetryAfterError(Number(statements));
   if (verb === "unavailable") throw new UnavailableError("the scenario asked for an outage");
+  if (verb === "fail-with") throw new Error(`${statements}\0`);
   if (statements) for (const statement of statements.split(";;")) await tx.query(statement);
   if (verb === "fail" || verb === "sql-fail") throw new Error("the scenario asked for a failure");
   if (verb === "permanent") throw new PermanentError("the scenario asked for a dead letter");

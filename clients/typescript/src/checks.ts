@@ -29,6 +29,12 @@ export function storable(text: string): string {
   return text.replace(/[\0\p{Surrogate}]/gu, "\uFFFD");
 }
 
+/** Returns the longest storable start of the text that has at most `bytes` in UTF-8. */
+export function truncate(text: string, bytes: number): string {
+  const whole = storable(text);
+  return whole.slice(0, new TextEncoder().encodeInto(whole, new Uint8Array(bytes)).read);
+}
+
 export function checkText(name: string, value: unknown): string {
   if (typeof value !== "string") {
     throw new TypeError(`${name} must be a string, not ${value === null ? "null" : typeof value}`);

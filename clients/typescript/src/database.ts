@@ -6,12 +6,25 @@ export interface Statement {
   readonly values: readonly (string | null)[];
 }
 
+export type Isolation = "read committed" | "repeatable read" | "serializable";
+
+export const ISOLATIONS: readonly Isolation[] = [
+  "read committed",
+  "repeatable read",
+  "serializable",
+];
+
+export interface TransactionOptions {
+  /** Default: the level that the library or the server is configured with. */
+  isolation?: Isolation | undefined;
+}
+
 /** What the consumer and the inbox need from a database library. `Tx` is what handlers receive. */
 export interface Database<Tx> {
   /** `mysql` stands for MariaDB too. Default: `postgresql`. */
   readonly dialect?: "postgresql" | "mysql";
-  /** Runs `work` in a READ COMMITTED transaction. Commits if it resolves, else rolls back. */
-  transaction<T>(work: (tx: Tx) => Promise<T>): Promise<T>;
+  /** Runs `work` in a transaction. Commits if it resolves, else rolls back. */
+  transaction<T>(work: (tx: Tx) => Promise<T>, options?: TransactionOptions): Promise<T>;
   /** Runs one statement and returns its rows as objects. All values and columns are text. */
   query(tx: Tx, statement: Statement): Promise<unknown[]>;
 }

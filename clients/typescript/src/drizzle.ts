@@ -1,13 +1,11 @@
 /** The outbox and the inbox for Drizzle with node-postgres or mysql2. */
 import type { Pool, PoolClient } from "pg";
-import { type Database, plain } from "./database";
-import { clientOf, isMySql, query } from "./drizzle-query";
-import { activeFake } from "./fake-switch";
-import { hasEnded } from "./lease";
-import { migrateMySql, migratePostgres } from "./migrate";
-import { guardedQuery, mysqlDatabase, promised } from "./mysql-pool";
-import { operations, type Operations } from "./operations";
-import { postgresDatabase } from "./pool";
+import { type Adapter, adapter } from "./adapter";
+import type { Database } from "./database";
+import { databaseOf } from "./driver";
+import { clientOf, driver, query } from "./drivers/drizzle";
+import * as mysql2 from "./drivers/mysql2";
+import * as pg from "./drivers/pg";
 import { execute, publish, shortcuts, unchecked } from "./transaction";
 
 /**
@@ -25,16 +23,9 @@ interface DrizzleDatabase<Tx> {
   ): Promise<T>;
 }
 
-type Api = Operations<DrizzleConnection>;
+type Api = Omit<Adapter<DrizzleConnection>, "database">;
 
-const api: Api = operations<DrizzleConnection>({
-  query,
-  isMySql,
-  inTransaction: (tx) => ("rollback" in tx && !hasEnded(clientOf(tx)) ? "ask" : "no"),
-  outlivesTransaction: true,
-  guardedQuery: (tx, statement) => guardedQuery(clientOf(tx), statement) ?? query(tx, statement),
-  hint: "pass the tx of db.transaction(async (tx) => ...)",
-});
+const api: Api = adapter(driver);
 
 /** Enqueues a message in the transaction and returns its ID. */
 export const enqueue: Api["enqueue"] = api.enqueue;
@@ -56,16 +47,8 @@ export const markOutbox: Api["markOutbox"] = api.markOutbox;
 export const enqueuedSince: Api["enqueuedSince"] = api.enqueuedSince;
 /** For tests: returns the message of a waiting timer. Its `deliverAfter` is when that is due. */
 export const pendingTimer: Api["pendingTimer"] = api.pendingTimer;
-
 /** Installs or upgrades the outbox's schema. On MySQL, that commits an open transaction. */
-export async function migrate(db: DrizzleConnection): Promise<void> {
-  if (activeFake()) return;
-  if (isMySql(db)) return await migrateMySql(clientOf(db));
-  await migratePostgres((script) => query(db, plain(script))).catch((error: unknown) => {
-    // Drizzle's own error quotes the whole script.
-    throw (error as Error).cause ?? error;
-  });
-}
+export const migrate: Api["migrate"] = api.migrate;
 
 /**
  * Returns a database for `consume` and `applyOnce`. Handlers receive a Drizzle transaction.
@@ -91,8 +74,8 @@ export function database<Tx extends DrizzleConnection>(
   }
   const inner = (
     "getConnection" in pool
-      ? mysqlDatabase(promised(pool) as never)
-      : postgresDatabase(pool as Pool)
+      ? databaseOf(mysql2.driver, pool as never)
+      : databaseOf(pg.driver, pool as Pool)
   ) as Database<object>;
   const own = shortcuts(inner);
   const open = (client: object): Promise<Tx> =>
@@ -100,17 +83,23 @@ export function database<Tx extends DrizzleConnection>(
   return publish<Tx>({
     dialect: inner.dialect ?? "postgresql",
     query,
-    transaction: (work) => inner.transaction(async (client) => await work(await open(client))),
-    unchecked: (work) => unchecked(inner, async (client) => await work(await open(client))),
+    transaction: (work, options) =>
+      inner.transaction(async (client) => await work(await open(client)), options),
+    unchecked: (work, options) =>
+      unchecked(inner, async (client) => await work(await open(client)), options),
     connectionId: (tx) => own.connectionId?.(clientOf(tx)),
     reserved: own.reserved,
     poolUsage: () => own.poolUsage?.(),
     ...(own.execute && {
-      execute: (plan) =>
-        execute(inner, {
-          ...plan,
-          work: async (client, rows) => await plan.work(await open(client), rows),
-        }),
+      execute: (plan, options) =>
+        execute(
+          inner,
+          {
+            ...plan,
+            work: async (client, rows) => await plan.work(await open(client), rows),
+          },
+          options,
+        ),
     }),
   });
 }

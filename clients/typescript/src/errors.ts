@@ -64,7 +64,7 @@ export function ignoredError(): BrokenTransactionError {
   );
 }
 
-/** The fields in which pg, mysql2, Prisma, Knex and Drizzle keep the server's error. */
+/** The fields in which the database libraries keep the server's error. */
 interface DriverError {
   code?: unknown;
   severity?: unknown;
@@ -72,18 +72,19 @@ interface DriverError {
   sqlMessage?: unknown;
   message?: unknown;
   cause?: unknown;
+  original?: unknown;
   originalCode?: unknown;
   originalMessage?: unknown;
   meta?: { code?: unknown; driverAdapterError?: unknown } | null;
 }
 
 /** Returns an error and its causes, outermost first. The limit ends a cycle. */
-function chain(error: unknown): DriverError[] {
+export function chain(error: unknown): DriverError[] {
   const errors: DriverError[] = [];
   while (typeof error === "object" && error !== null && errors.length < 8) {
     const current: DriverError = error;
     errors.push(current);
-    error = current.meta?.driverAdapterError ?? current.cause;
+    error = current.meta?.driverAdapterError ?? current.cause ?? current.original;
   }
   return errors;
 }
@@ -102,6 +103,15 @@ export function mysqlErrno(error: unknown): number | undefined {
     if (typeof originalCode === "string" && /^\d{4}$/.test(originalCode)) return +originalCode;
   }
   return undefined;
+}
+
+/** Returns whether the server rolled a transaction back in favour of a concurrent one. */
+export function isConflict(error: unknown): boolean {
+  return (
+    ["40001", "40P01"].includes(sqlState(error) ?? "") ||
+    [1020, 1213].includes(mysqlErrno(error) ?? 0) ||
+    chain(error).some(({ code }) => code === "P2034")
+  );
 }
 
 const discarding = new WeakSet<object>();

@@ -3,11 +3,15 @@ import { checkText } from "./checks";
 
 type Headers = Readonly<Record<string, string>>;
 
+export function typeOf({ topic, headers }: { topic: string; headers: Headers }): string {
+  return headers.ce_type || topic;
+}
+
 /** Adds `type`. It is not enumerable, so tests that compare whole messages need not name it. */
 export function withType<M extends { topic: string; headers: Headers }>(
   message: M,
 ): M & { readonly type: string } {
-  const value = message.headers.ce_type || message.topic;
+  const value = typeOf(message);
   return Object.defineProperty(message, "type", { value }) as M & { type: string };
 }
 

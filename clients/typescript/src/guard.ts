@@ -2,7 +2,8 @@
  * Runs a write only if the server is in a transaction at that moment. A library's own flag is not
  * enough: a rollback may already be queued, and MySQL ends a transaction after a deadlock.
  */
-import { call, type Query, type Statement } from "./database";
+import { call, plain, type Query, type Statement } from "./database";
+import { mysqlErrno } from "./errors";
 import type { Fake } from "./fake-switch";
 import { rowsOf } from "./mysql";
 
@@ -46,6 +47,18 @@ export async function guardOnPostgres(
   if (value === null && expected === undefined) ({ value, xid } = await run(xid));
   if (value === null) throw new OutsideError();
   return { value, xid };
+}
+
+/** Outside a transaction, MySQL's savepoint ends with its statement. */
+export async function guardBySavepoint(query: Query, statement: Statement): Promise<unknown[]> {
+  // Queued together, so that the check of a concurrent call does not come between them.
+  const checks = ["savepoint", "release savepoint"].map((verb) =>
+    query(plain(`${verb} commitsend_guard`)),
+  );
+  await Promise.all(checks).catch((error: unknown) => {
+    throw mysqlErrno(error) === 1305 ? new OutsideError() : error;
+  });
+  return await query(statement);
 }
 
 /** The part of a connection with mysql2's callback API that this module uses. */

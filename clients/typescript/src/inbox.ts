@@ -13,7 +13,13 @@ import { EndedTransactionError } from "./errors";
 import { activeFake, type Fake } from "./fake-switch";
 import { ANY_TRANSACTION, guardOnPostgres } from "./guard";
 import * as mysql from "./mysql";
-import { explainAborted, intactOnMySql, unchecked } from "./transaction";
+import {
+  explainAborted,
+  handlerIsolation,
+  type HandlerIsolation,
+  intactOnMySql,
+  unchecked,
+} from "./transaction";
 
 /** Identifies one message for one consumer. */
 export interface InboxEntry extends SchemaOption {
@@ -31,7 +37,10 @@ export async function applyOnce<Tx>(
   database: Database<Tx>,
   entry: InboxEntry,
   handler: (tx: Tx) => unknown,
+  { isolation, ...rest }: HandlerIsolation = {},
 ): Promise<boolean> {
+  rejectUnknown(rest);
+  const options = { isolation: handlerIsolation(isolation) };
   const fake = activeFake();
   if (fake) {
     return await database.transaction((tx) =>
@@ -42,11 +51,11 @@ export async function applyOnce<Tx>(
       }),
     );
   }
-  return await unchecked(database, async (tx) => {
+  const apply = async (tx: Tx): Promise<boolean> => {
     const query: Query = (statement) => database.query(tx, statement);
     if (database.dialect === "mysql") {
       if (!(await acceptOnMySql(query, entry))) return false;
-      await intactOnMySql(query, async () => await handler(tx));
+      await intactOnMySql(query, async () => await handler(tx), tx);
       return true;
     }
     const statement = (within: string): Statement => acceptOnPostgres(entry, within);
@@ -55,7 +64,8 @@ export async function applyOnce<Tx>(
     await handler(tx);
     await prepareCommit(query, xid);
     return true;
-  });
+  };
+  return await unchecked(database, apply, options);
 }
 
 function checkEntry(entry: InboxEntry): { consumer: string; id: string; schema: Identifier } {

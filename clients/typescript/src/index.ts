@@ -1,8 +1,8 @@
 /**
  * The consumer, the inbox and the shared types. `enqueue` is in the module of each database
- * library: `commitsend/pg`, `commitsend/mysql2`, `commitsend/prisma`, `commitsend/knex` and
- * `commitsend/drizzle`.
+ * library, such as `commitsend/pg`.
  */
+export { type Adapter, adapter } from "./adapter";
 export { signalOf } from "./consumer/cancellation";
 export { consume, type Consumer } from "./consumer/consume";
 export type { Delivery } from "./consumer/delivery";
@@ -20,8 +20,16 @@ export type {
 } from "./consumer/options";
 export type { Source } from "./consumer/source";
 export type { StandardSchema, Validator } from "./consumer/validator";
-export type { Database, SchemaOption, Statement, TransactionOf } from "./database";
+export type {
+  Database,
+  Isolation,
+  SchemaOption,
+  Statement,
+  TransactionOf,
+  TransactionOptions,
+} from "./database";
 export type { DedupOptions } from "./dedup";
+export type { Driver } from "./driver";
 export type { Erased, Subjects } from "./erase";
 export {
   PermanentError,

@@ -21,7 +21,10 @@ export interface KafkaOptions {
 export function kafka(url: string, { topics, client, consumer, ...rest }: KafkaOptions): Source {
   rejectUnknown(rest);
   const inbox = inboxSource(url);
-  if (inbox) return inbox;
+  // The database compares names, and would report each topic of a pattern as missing.
+  const names =
+    isTopicList(topics) && topics.every((one) => typeof one === "string") ? [...topics] : [];
+  if (inbox) return { ...inbox, topics: names };
   // eslint-disable-next-line @typescript-eslint/no-require-imports -- `inbox:` works without it
   const { Kafka, logLevel } = require("kafkajs") as typeof import("kafkajs");
   if (!isTopicList(topics)) {
@@ -40,6 +43,8 @@ export function kafka(url: string, { topics, client, consumer, ...rest }: KafkaO
   };
   return {
     broker: "Kafka",
+    kind: "kafka",
+    topics: names,
     read(reader) {
       const cluster = new Kafka(config);
       const member = cluster.consumer({

@@ -43,10 +43,14 @@ export function hasEnded(tx: object): boolean {
   return (tx as { [ENDED]?: boolean })[ENDED] === true;
 }
 
-function tooLate(callback: unknown): Promise<never> | undefined {
-  const error = new Error(
+export function endedError(): Error {
+  return new Error(
     "the transaction has ended. Hint: await every query before its callback returns",
   );
+}
+
+function tooLate(callback: unknown): Promise<never> | undefined {
+  const error = endedError();
   if (typeof callback !== "function") return Promise.reject(error);
   process.nextTick(callback, error);
   return undefined;

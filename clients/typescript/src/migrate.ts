@@ -1,26 +1,49 @@
 /** Installs or upgrades the schema. */
+import { checkInteger, rejectUnknown } from "./checks";
+import { plain } from "./database";
+import { isMySql, type OwnDriver, type Run } from "./driver";
 import { mysqlErrno, SetupError, sqlState } from "./errors";
 import { activeFake } from "./fake-switch";
-import { rowsOf } from "./mysql";
 import { mysqlScript, postgresScript } from "./scripts";
 
-/** Sends text unchanged, and returns its rows. */
-export type Run = (text: string) => Promise<unknown[]>;
-
-/** A connection or pool of mysql2, with either of its APIs. */
-interface MySqlHandle {
-  promise?(): MySqlHandle;
-  getConnection?(): Promise<MySqlHandle & { release(): void }>;
-  query(options: object, values: []): Promise<[unknown, unknown]>;
+export interface MigrateOptions {
+  /** The schema version that the application needs. A package with an older one changes nothing. */
+  version?: number | undefined;
 }
 
 const ALREADY_EXISTS = ["23505", "42P06", "42P07"];
 const LOCK = "left(sha2(concat('outbox ', database()), 256), 64)";
 const LOCK_TIMEOUT_SECONDS = 300;
 
-export async function migratePostgres(run: (text: string) => PromiseLike<unknown>): Promise<void> {
+export async function migrate<Db, Tx>(
+  driver: OwnDriver<Db, Tx>,
+  handle: Db | Tx,
+  { version, ...rest }: MigrateOptions,
+): Promise<void> {
+  rejectUnknown(rest);
   if (activeFake()) return;
-  const script = postgresScript();
+  const onMySql = isMySql(driver.dialect(handle));
+  if (version !== undefined) checkVersion(version, onMySql);
+  if (driver.session) return await driver.session(handle, onMySql ? migrateMySql : migratePostgres);
+  const on =
+    (one: Db | Tx): Run =>
+    (text) =>
+      driver.query(one, plain(text));
+  if (!onMySql) return await migratePostgres(on(handle));
+  await driver.transaction(handle as Db, (tx) => migrateMySql(on(tx)), {});
+}
+
+function checkVersion(needed: number, onMySql: boolean): void {
+  const { version } = onMySql ? mysqlScript() : postgresScript();
+  if (checkInteger("version", needed, 1, 2 ** 31 - 1) <= version) return;
+  throw new SetupError(
+    `the application needs schema version ${needed}, but this package has version ${version} ` +
+      `for ${onMySql ? "MySQL" : "PostgreSQL"}. Hint: upgrade the package commitsend`,
+  );
+}
+
+async function migratePostgres(run: Run): Promise<void> {
+  const { script } = postgresScript();
   try {
     await run(script);
   } catch (error) {
@@ -32,25 +55,14 @@ export async function migratePostgres(run: (text: string) => PromiseLike<unknown
   }
 }
 
-/** Runs the script on one connection, because it changes the session and restores it. */
-export async function migrateMySql(client: object): Promise<void> {
-  if (activeFake()) return;
-  const handle = (client as MySqlHandle).promise?.() ?? (client as MySqlHandle);
-  const borrowed = await handle.getConnection?.();
-  const run: Run = async (sql) => {
-    const options = { sql, rowsAsArray: false, nestTables: false };
-    return rowsOf((await (borrowed ?? handle).query(options, []))[0]);
-  };
-  try {
-    if (await isCurrentOnMySql(run)) return;
-    // The snapshot and the metadata locks of an open transaction would outlast the wait.
-    await run("commit");
-    await withLock(run, async () => {
-      if (!(await isCurrentOnMySql(run))) await runScript(run);
-    });
-  } finally {
-    borrowed?.release();
-  }
+/** Needs one connection, because the script changes the session and restores it. */
+async function migrateMySql(run: Run): Promise<void> {
+  if (await isCurrentOnMySql(run)) return;
+  // The snapshot and the metadata locks of an open transaction would outlast the wait.
+  await run("commit");
+  await withLock(run, async () => {
+    if (!(await isCurrentOnMySql(run))) await runScript(run);
+  });
 }
 
 export async function isCurrentOnMySql(run: Run): Promise<boolean> {

@@ -130,11 +130,14 @@ export async function enqueue(
   return rows.map(({ id }) => id);
 }
 
+export const DISABLE_AUTOCOMMIT = "set @commitsend_autocommit = @@autocommit, autocommit = 0";
+export const RESTORE_AUTOCOMMIT = "set autocommit = @commitsend_autocommit";
+
 /** A connection that is borrowed from a pool. */
 interface Borrowed {
   run(text: string): PromiseLike<unknown>;
   /** Closes the connection, so that the pool does not lend it again. */
-  destroy(): void;
+  destroy?(): void;
 }
 
 /**
@@ -147,16 +150,16 @@ export async function withoutAutocommit<T>(
 ): Promise<T> {
   let reusable = true;
   try {
-    await connection.run("set @commitsend_autocommit = @@autocommit, autocommit = 0");
+    await connection.run(DISABLE_AUTOCOMMIT);
     return await transaction();
   } catch (error) {
-    reusable = !spoilsConnection(error);
+    reusable = !connection.destroy || !spoilsConnection(error);
     // Turning autocommit on would commit what is still open.
     if (reusable) await connection.run("rollback").then(undefined, () => (reusable = false));
     throw error;
   } finally {
-    const restore = "set autocommit = @commitsend_autocommit";
-    if (reusable) await connection.run(restore).then(undefined, () => connection.destroy());
-    else connection.destroy();
+    if (reusable)
+      await connection.run(RESTORE_AUTOCOMMIT).then(undefined, () => (reusable = false));
+    if (!reusable) connection.destroy?.();
   }
 }

@@ -1,20 +1,12 @@
 /** The outbox and the inbox for `mysql2/promise`, on MySQL and MariaDB. */
 import type { Connection, Pool, PoolConnection } from "mysql2/promise";
+import { type Adapter, adapter } from "./adapter";
 import type { Database } from "./database";
-import { hasEnded } from "./lease";
-import { migrateMySql } from "./migrate";
-import { guardedQuery, mysqlDatabase, promised, query } from "./mysql-pool";
-import { operations, type Operations } from "./operations";
+import { driver } from "./drivers/mysql2";
 
-type Api = Operations<Connection | Pool>;
+type Api = Adapter<Connection | Pool, PoolConnection>;
 
-const api: Api = operations({
-  query,
-  isMySql: () => true,
-  inTransaction: (tx) => ("getConnection" in promised(tx) || hasEnded(tx) ? "no" : "ask"),
-  guardedQuery: (tx, statement) => guardedQuery(tx, statement) ?? query(tx, statement),
-  hint: "pass a connection on which you have awaited beginTransaction()",
-});
+const api: Api = adapter(driver);
 
 /** Enqueues a message in the transaction and returns its ID. */
 export const enqueue: Api["enqueue"] = api.enqueue;
@@ -36,13 +28,10 @@ export const markOutbox: Api["markOutbox"] = api.markOutbox;
 export const enqueuedSince: Api["enqueuedSince"] = api.enqueuedSince;
 /** For tests: returns the message of a waiting timer. Its `deliverAfter` is when that is due. */
 export const pendingTimer: Api["pendingTimer"] = api.pendingTimer;
-
 /** Installs or upgrades the outbox's schema. If it has to, that commits an open transaction. */
-export function migrate(connection: Connection | Pool): Promise<void> {
-  return migrateMySql(connection);
-}
+export const migrate: Api["migrate"] = api.migrate;
 
 /** Returns a database for `consume` and `applyOnce`. Handlers receive a connection of the pool. */
 export function database(pool: Pool): Database<PoolConnection> {
-  return mysqlDatabase(promised(pool));
+  return api.database(pool);
 }

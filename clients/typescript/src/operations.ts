@@ -1,10 +1,17 @@
 import { rejectUnknown } from "./checks";
-import { type Query, schemaOf, type SchemaOption, type Statement } from "./database";
+import { type Query, schemaOf, type SchemaOption } from "./database";
 import { type DedupOptions, enqueueOnce } from "./dedup";
+import { isMySql, type OwnDriver } from "./driver";
 import { enqueueBatch, enqueueOne } from "./enqueue";
 import { erase, type Erased, type Subjects } from "./erase";
 import { activeFake } from "./fake-switch";
-import { ANY_TRANSACTION, guardOnPostgres, OutsideError, type Write } from "./guard";
+import {
+  ANY_TRANSACTION,
+  guardBySavepoint,
+  guardOnPostgres,
+  OutsideError,
+  type Write,
+} from "./guard";
 import { acceptOnFake, acceptOnMySql, acceptOnPostgres, type InboxEntry } from "./inbox";
 import * as mysql from "./mysql";
 import { encode, type MessageOptions, type OutgoingMessage } from "./outgoing";
@@ -78,21 +85,8 @@ export interface Operations<Tx> {
   ) => Promise<EnqueuedMessage | undefined>;
 }
 
-/** What differs between database libraries. */
-interface Driver<Tx> {
-  query(tx: Tx, statement: Statement): Promise<unknown[]>;
-  /** What the library knows. Unless that is `yes` or `no`, the server is asked. */
-  inTransaction(tx: Tx): "yes" | "no" | "ask";
-  /** Whether each transaction has a handle of its own, which stays usable after it. */
-  outlivesTransaction?: boolean;
-  isMySql?(tx: Tx): boolean;
-  /** Like `query` on MySQL, but rejects with `OutsideError` if the server has no transaction. */
-  guardedQuery?(tx: Tx, statement: Statement): Promise<unknown[]>;
-  /** Tells the user how to get a transaction. */
-  hint: string;
-}
-
-export function operations<Tx extends object>(driver: Driver<Tx>): Operations<Tx> {
+export function operations<Tx extends object>(driver: OwnDriver<Tx>): Operations<Tx> {
+  const { hint = "pass an open transaction" } = driver;
   const on =
     (tx: Tx): Query =>
     (statement) =>
@@ -111,19 +105,20 @@ export function operations<Tx extends object>(driver: Driver<Tx>): Operations<Tx
     const fake = activeFake();
     if (fake) return write.onFake(fake);
     try {
-      const known = anywhere ? "yes" : driver.inTransaction(tx);
+      const dialect = driver.dialect(tx);
+      const known = anywhere ? "yes" : (driver.inTransaction?.(tx) ?? "ask");
       if (known === "no") throw new OutsideError();
-      if (driver.isMySql?.(tx)) {
+      if (isMySql(dialect)) {
         return await write.onMySql((statement) =>
-          known === "ask" && driver.guardedQuery
-            ? driver.guardedQuery(tx, statement)
+          known === "ask"
+            ? (driver.guardedQuery?.(tx, statement) ?? guardBySavepoint(on(tx), statement))
             : driver.query(tx, statement),
         );
       }
       return await write.onPostgres(async (statement, role) => {
         const expected = known === "yes" ? ANY_TRANSACTION : transactions.get(tx);
         const { value, xid } = await guardOnPostgres(on(tx), statement, expected, role);
-        if (driver.outlivesTransaction && !anywhere) transactions.set(tx, xid);
+        if (driver.outlivesTransaction?.(tx) && !anywhere) transactions.set(tx, xid);
         return value;
       });
     } catch (error) {
@@ -133,16 +128,16 @@ export function operations<Tx extends object>(driver: Driver<Tx>): Operations<Tx
 
   const enqueueOutside =
     "enqueue was called outside a transaction, so the message would not commit together with " +
-    `your data. Hint: ${driver.hint}, or set allowAutocommit: true`;
+    `your data. Hint: ${hint}, or set allowAutocommit: true`;
   const outside = (name: string): string =>
     `${name} was called outside a transaction, so it would commit separately from your data. ` +
-    `Hint: ${driver.hint}, or set allowAutocommit: true`;
+    `Hint: ${hint}, or set allowAutocommit: true`;
   const acceptOutside =
     "accept was called outside a transaction, so the message would count as applied even if its " +
-    `handler fails. Hint: ${driver.hint}`;
+    `handler fails. Hint: ${hint}`;
 
   const tableOf = (tx: Tx, options: SchemaOption): Table =>
-    driver.isMySql?.(tx) ? "mysql" : schemaOf(options);
+    isMySql(driver.dialect(tx)) ? "mysql" : schemaOf(options);
 
   return {
     async enqueue(tx, topic, payload, { schema, allowAutocommit, ...options } = {}) {

@@ -1,26 +1,12 @@
 /** The outbox and the inbox for node-postgres. */
 import type { ClientBase, Pool, PoolClient } from "pg";
+import { type Adapter, adapter } from "./adapter";
 import type { Database } from "./database";
-import { hasEnded } from "./lease";
-import { migratePostgres } from "./migrate";
-import { operations, type Operations } from "./operations";
-import { postgresDatabase, query } from "./pool";
+import { driver } from "./drivers/pg";
 
-type Api = Operations<ClientBase | Pool>;
+type Api = Adapter<ClientBase | Pool, PoolClient>;
 
-const api: Api = operations({
-  query,
-  inTransaction(client) {
-    if ("totalCount" in client || hasEnded(client)) return "no";
-    // Older versions of pg do not report the status. It is null before the client has connected.
-    const status = (client as Partial<ClientBase>).getTransactionStatus?.();
-    if (status === null) return "no";
-    const isCurrent = (client as { readyForQuery?: boolean }).readyForQuery;
-    if (status === undefined || !isCurrent) return "ask";
-    return status === "I" ? "no" : "yes";
-  },
-  hint: 'pass a client on which you have awaited query("begin")',
-});
+const api: Api = adapter(driver);
 
 /** Enqueues a message in the transaction and returns its ID. */
 export const enqueue: Api["enqueue"] = api.enqueue;
@@ -42,13 +28,10 @@ export const markOutbox: Api["markOutbox"] = api.markOutbox;
 export const enqueuedSince: Api["enqueuedSince"] = api.enqueuedSince;
 /** For tests: returns the message of a waiting timer. Its `deliverAfter` is when that is due. */
 export const pendingTimer: Api["pendingTimer"] = api.pendingTimer;
-
-/** Installs or upgrades the outbox's schema, in or outside a transaction. */
-export function migrate(client: ClientBase | Pool): Promise<void> {
-  return migratePostgres((script) => client.query(script));
-}
+/** Installs or upgrades the outbox's schema. It also works inside a transaction. */
+export const migrate: Api["migrate"] = api.migrate;
 
 /** Returns a database for `consume` and `applyOnce`. Handlers receive a client of the pool. */
 export function database(pool: Pool): Database<PoolClient> {
-  return postgresDatabase(pool);
+  return api.database(pool);
 }

@@ -11,6 +11,8 @@ import { describe } from "./errors";
 
 /** A message that was delivered this often leaves the queue, before the queue's limit drops it. */
 const MAX_DELIVERIES = 5;
+/** How soon the source notices a pause, and its end. */
+const PAUSE_CHECK_MS = 500;
 
 export interface RabbitMqOptions {
   /** An existing queue. Default: the URL's `queue` option. */
@@ -43,7 +45,14 @@ export function rabbitmq(url: string, options: RabbitMqOptions = {}): Source {
   checkInteger("heartbeat", heartbeat, 0, 65_535);
   return {
     broker: "RabbitMQ",
+    kind: "rabbitmq",
+    topics: [queue],
     async read(reader) {
+      // Held messages would hit the consumer timeout again and again, up to the delivery limit.
+      if (reader.isPaused()) {
+        reader.fetched();
+        return await sleep(PAUSE_CHECK_MS, reader.stopping);
+      }
       const connection = await connectToAny(amqplib, address, heartbeat, socket);
       try {
         await readQueue(connection, queue, prefetch, reader);
@@ -121,7 +130,9 @@ async function readQueue(
       }
     });
     reader.fetched();
-    await sleep(Infinity, reader.drained, lost.signal);
+    while (!reader.drained.aborted && !lost.signal.aborted && !reader.isPaused()) {
+      await sleep(PAUSE_CHECK_MS, reader.drained, lost.signal);
+    }
     lost.signal.throwIfAborted();
     // Closing only the connection could overtake the last acknowledgements.
     await channel.close();

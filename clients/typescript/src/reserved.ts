@@ -30,17 +30,7 @@ export class Reserved {
 
   /** Runs a READ COMMITTED transaction after the earlier ones. */
   transaction<T>(isMySql: boolean, work: (query: Query) => Promise<T>): Promise<T> {
-    const result = this.last.then(() =>
-      this.use(async (query) => {
-        await query(
-          plain(`${isMySql ? "set" : "start"} transaction isolation level read committed`),
-        );
-        if (isMySql) await query(plain("start transaction"));
-        const value = await work(query);
-        await query(plain("commit"));
-        return value;
-      }),
-    );
+    const result = this.last.then(() => this.use((query) => commit(query, isMySql, work)));
     this.last = result.catch(() => undefined);
     return result;
   }
@@ -66,6 +56,34 @@ export class Reserved {
       throw error;
     });
   }
+}
+
+/** Runs a READ COMMITTED transaction, and releases the connection. A failure discards it. */
+export async function onBorrowed<T>(
+  connection: Borrowed,
+  isMySql: boolean,
+  work: (query: Query) => Promise<T>,
+): Promise<T> {
+  let failed = true;
+  try {
+    const result = await commit(connection.query, isMySql, work);
+    failed = false;
+    return result;
+  } finally {
+    connection.release(failed);
+  }
+}
+
+async function commit<T>(
+  query: Query,
+  isMySql: boolean,
+  work: (query: Query) => Promise<T>,
+): Promise<T> {
+  await query(plain(`${isMySql ? "set" : "start"} transaction isolation level read committed`));
+  if (isMySql) await query(plain("start transaction"));
+  const result = await work(query);
+  await query(plain("commit"));
+  return result;
 }
 
 async function inTime<T>(call: Promise<T>): Promise<T> {

@@ -3,8 +3,9 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { SetupError } from "./errors";
 
-export function postgresScript(): string {
-  return read("schema.sql");
+export function postgresScript(): { version: number; script: string } {
+  const script = read("schema.sql");
+  return { version: versionOf(script), script };
 }
 
 export function mysqlScript(): { version: number; statements: string[] } {
@@ -15,7 +16,7 @@ export function mysqlScript(): { version: number; statements: string[] } {
     script.lastIndexOf("delimiter ;"),
   );
   return {
-    version: Number(/version (\d+)\.\n/.exec(script)?.[1]),
+    version: versionOf(script),
     statements: body.split("$$\n").filter((statement) => statement.trim() !== ""),
   };
 }
@@ -24,6 +25,11 @@ export function mysqlScript(): { version: number; statements: string[] } {
 export function mysqlTables(): string[] {
   const created = /^create table if not exists (\w+)/gm;
   return Array.from(read("schema.mysql.sql").matchAll(created), (match) => match[1] as string);
+}
+
+/** The version is the last number in the first line. */
+function versionOf(script: string): number {
+  return Number(/(\d+)[^\d\n]*\n/.exec(script)?.[1]);
 }
 
 function read(name: string): string {

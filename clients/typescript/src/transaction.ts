@@ -1,5 +1,16 @@
 /** Transactions that return only if they have committed, for any database library. */
-import { type Database, plain, type Query, scalar, type Statement } from "./database";
+import { AsyncLocalStorage } from "node:async_hooks";
+import { checkChoice, rejectUnknown } from "./checks";
+import {
+  type Database,
+  type Isolation,
+  ISOLATIONS,
+  plain,
+  type Query,
+  scalar,
+  type Statement,
+  type TransactionOptions,
+} from "./database";
 import {
   BrokenTransactionError,
   EndedTransactionError,
@@ -14,7 +25,27 @@ import type { Reserved } from "./reserved";
 export const MARK = "set local commitsend.transaction = 'open'";
 export const READ_MARK = "select current_setting('commitsend.transaction', true) as value";
 
-type Shortcut = "unchecked" | "execute" | "fetch" | "connectionId" | "poolUsage" | "reserved";
+export const READ_COMMITTED: TransactionOptions = { isolation: "read committed" };
+
+export interface OwnOptions extends TransactionOptions {
+  /** For a library that limits the duration of a transaction. */
+  timeoutMs?: number | undefined;
+  /** Set for the consumer's own calls on MySQL, where a procedure may commit by itself. */
+  mayCommit?: boolean;
+}
+
+export interface HandlerIsolation {
+  /** The level of a handler's transaction. `default` is the application's. Default: `read committed`. */
+  isolation?: Isolation | "default" | undefined;
+}
+
+/** Returns `undefined` for the application's default. */
+export function handlerIsolation(
+  given: Isolation | "default" = "read committed",
+): Isolation | undefined {
+  checkChoice("isolation", given, ...ISOLATIONS, "default");
+  return given === "default" ? undefined : given;
+}
 
 export interface PoolUsage {
   /** The most connections that the pool opens. 0 if that is unlimited or unknown. */
@@ -26,13 +57,14 @@ export interface PoolUsage {
 
 /** A database of this package, which has faster ways than `transaction` for the consumer. */
 export interface OwnDatabase<Tx> extends Database<Tx> {
-  /**
-   * Like `transaction`, for callers that check by themselves that the transaction is intact.
-   * `timeoutMs` is for a library that limits the duration of a transaction.
-   */
-  unchecked<T>(work: (tx: Tx) => Promise<T>, timeoutMs?: number): Promise<T>;
+  /** Like `transaction`, for callers that check by themselves that the transaction is intact. */
+  unchecked<T>(work: (tx: Tx) => Promise<T>, options: OwnOptions): Promise<T>;
+  /** Runs the consumer's own statements at READ COMMITTED, without the ORM's hooks and context. */
+  direct?<T>(isMySql: boolean, work: (query: Query) => Promise<T>): Promise<T>;
+  /** Nests a transaction in the library's own way, if it has one for this handle. */
+  savepoint?<T>(tx: Tx, work: (tx: Tx) => Promise<T>): Promise<T> | undefined;
   /** Runs a plan in fewer round trips than `unchecked` needs. */
-  execute?(plan: Plan<Tx>): Promise<void>;
+  execute?(plan: Plan<Tx>, options: OwnOptions): Promise<void>;
   /** Commits a call of `inbox_fetch` in one round trip, and returns its rows. */
   fetch?(statement: Statement): Promise<unknown[]>;
   /** Returns MySQL's ID of the connection, if the library knows it. */
@@ -55,6 +87,9 @@ export interface Plan<Tx> {
 /** A user's copy of a database may replace `transaction`, so only the original has shortcuts. */
 const originals = new WeakMap<object, unknown>();
 
+/** Carries the consumer's options through a copy whose `transaction` drops them. */
+const requested = new AsyncLocalStorage<OwnOptions | undefined>();
+
 /** Returns the public part of a database. Without `transaction`, it adds checks to `unchecked`. */
 export function publish<Tx>(
   own: Omit<OwnDatabase<Tx>, "transaction"> & Partial<Pick<Database<Tx>, "transaction">>,
@@ -63,21 +98,28 @@ export function publish<Tx>(
   const database: Database<Tx> = {
     dialect: own.dialect ?? "postgresql",
     query: (tx, statement) => own.query(tx, statement),
-    transaction: (work) =>
-      activeFake()?.transaction((inner) => own.unchecked(inner), work) ??
-      own.transaction?.(work) ??
-      own.unchecked((tx) =>
+    async transaction(work, { isolation = requested.getStore()?.isolation, ...rest } = {}) {
+      rejectUnknown(rest);
+      if (isolation !== undefined) checkChoice("isolation", isolation, ...ISOLATIONS);
+      const checked: typeof work = (tx) =>
         intact(
           (statement) => own.query(tx, statement),
           () => work(tx),
-        ),
-      ),
+          tx,
+        );
+      return await (activeFake()?.transaction(
+        (inner) => own.unchecked(inner, { isolation }),
+        work,
+      ) ??
+        own.transaction?.(work, { isolation }) ??
+        own.unchecked(requested.getStore()?.mayCommit ? work : checked, { isolation }));
+    },
   };
   originals.set(database, own);
   return database;
 }
 
-export function shortcuts<Tx>(database: Database<Tx>): Partial<Pick<OwnDatabase<Tx>, Shortcut>> {
+export function shortcuts<Tx>(database: Database<Tx>): Partial<OwnDatabase<Tx>> {
   return originals.get(database) ?? {};
 }
 
@@ -85,22 +127,28 @@ export function shortcuts<Tx>(database: Database<Tx>): Partial<Pick<OwnDatabase<
 export function unchecked<Tx, T>(
   database: Database<Tx>,
   work: (tx: Tx) => Promise<T>,
-  timeoutMs?: number,
+  options: OwnOptions,
 ): Promise<T> {
-  return shortcuts(database).unchecked?.(work, timeoutMs) ?? database.transaction(work);
+  const { isolation } = options;
+  return (
+    shortcuts(database).unchecked?.(work, options) ??
+    requested.run(options, () =>
+      database.transaction((tx) => requested.run(undefined, work, tx), { isolation }),
+    )
+  );
 }
 
 export function execute<Tx>(
   database: Database<Tx>,
   plan: Plan<Tx>,
-  timeoutMs?: number,
+  options: OwnOptions,
 ): Promise<void> {
   const work = async (tx: Tx): Promise<void> => {
     const last = await plan.work(tx, await database.query(tx, plan.first));
     if (last) await database.query(tx, last);
     plan.committing();
   };
-  return shortcuts(database).execute?.(plan) ?? unchecked(database, work, timeoutMs);
+  return shortcuts(database).execute?.(plan, options) ?? unchecked(database, work, options);
 }
 
 /** COMMIT of an aborted transaction reports success. */
@@ -116,13 +164,27 @@ export function explainAborted(error: unknown): never {
   throw sqlState(error) === "25P02" ? ignoredError() : error;
 }
 
+/** The handles that have the savepoint. Another of its name would replace it. */
+const marked = new Set<unknown>();
+
 /**
  * A deadlock rolls the transaction back, and the next statement silently begins another one. Only
  * the loss of a savepoint shows that.
  */
-export async function intactOnMySql<T>(query: Query, work: () => Promise<T>): Promise<T> {
+export async function intactOnMySql<T>(
+  query: Query,
+  work: () => Promise<T>,
+  tx: unknown,
+): Promise<T> {
+  if (marked.has(tx)) return await work();
   await query(plain("savepoint commitsend"));
-  const result = await work();
+  marked.add(tx);
+  let result;
+  try {
+    result = await work();
+  } finally {
+    marked.delete(tx);
+  }
   await query(plain("release savepoint commitsend")).catch((cause: unknown) => {
     if (mysqlErrno(cause) !== 1305) throw cause;
     throw new BrokenTransactionError(

@@ -86,14 +86,14 @@ export class Attempt<Tx> implements Plan<Tx> {
 
   /** Rejects if it failed before the handler ran. */
   async run(): Promise<Result> {
-    const { database, handlerTimeoutMs } = this.state.settings;
+    const { database, handlerTimeoutMs, isolation } = this.state.settings;
     const { abandoned } = this.batch.cancellation;
     if (abandoned) throw abandoned;
     try {
       await new Promise<void>((resolve, reject) => {
         this.abandon = () => reject(new Error("the rollback timed out"));
-        const limit = Math.min(handlerTimeoutMs + TIMEOUT_MARGIN_MS, MAX_DELAY_MS);
-        execute(database, this, limit).then(resolve, reject);
+        const timeoutMs = Math.min(handlerTimeoutMs + TIMEOUT_MARGIN_MS, MAX_DELAY_MS);
+        execute(database, this, { isolation, timeoutMs }).then(resolve, reject);
       });
       return { verdicts: this.verdicts };
     } catch (error) {

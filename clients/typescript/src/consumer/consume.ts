@@ -64,6 +64,7 @@ async function run<Tx>(options: AnyOptions<Tx>, status: Status): Promise<void> {
     stopping,
     drained: state.drained,
     hasRoom: (factor) => scheduler.hasRoom(factor),
+    isPaused: () => status.paused && scheduler.idleWorkers === settings.workers,
     submit: (delivery) => scheduler.submit(delivery),
     lost: (count) => maintenance.reportLoss(count),
     fetched(lag) {

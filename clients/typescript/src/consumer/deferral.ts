@@ -1,5 +1,6 @@
 /** Moves the jobs that were not applied to the queue, or to the dead letters. */
 import { describe } from "../errors";
+import { storedType } from "./activity";
 import { type Failure, finish, isRevoked, type Job, laneOf } from "./job";
 import { forAttempt } from "./message";
 import type { DeadLetter, Settings } from "./options";
@@ -75,7 +76,11 @@ function retryDelay<Tx>({ settings, store }: State<Tx>, job: Job, failure: Failu
 async function defer<Tx>(state: State<Tx>, job: Job): Promise<boolean> {
   const failure = typeof job.deferral === "object" ? job.deferral : undefined;
   const retryMs = failure ? retryDelay(state, job, failure) : null;
-  const result = await state.connections.use(() => state.store.requeue(job, failure, retryMs));
+  const result = await state.connections.use(() =>
+    failure
+      ? state.store.requeueFailed(job, failure, retryMs)
+      : state.store.requeue(job, undefined, null),
+  );
   if (result.outcome === "full") return false;
   await deferred(state, job, result, failure);
   // Another process should be the first to fetch a type that this one does not know.
@@ -92,9 +97,12 @@ async function deferred<Tx>(
 ): Promise<void> {
   // After `done`, another process may have retried or blocked the message.
   finish(job, outcome === "dead" && settings.onDead === "skip");
-  const summary = `message ${job.message.id} failed on attempt ${attempts}`;
+  const { id } = job.message;
+  const summary = (): string =>
+    `event type "${storedType(job)}": message ${id} failed on attempt ${attempts}`;
   if (outcome === "dead") {
-    settings.logger.error(`${summary} and was dead-lettered: ${error}`);
+    settings.logger.error(`${summary()} and was dead-lettered: ${error}`);
+    settings.logger.trace(id, failure?.trace);
     metrics.count("dead");
     await reportDeadLetter(settings, {
       message: forAttempt(job.message, attempts),
@@ -105,7 +113,10 @@ async function deferred<Tx>(
     if (job.delivery) metrics.count("duplicates");
   } else if (failure) {
     const usedAttempt = failure.postponement === undefined;
-    if (usedAttempt) settings.logger.warn(`${summary} and will be retried: ${error}`);
+    if (usedAttempt) {
+      settings.logger.warn(`${summary()} and will be retried: ${error}`);
+      settings.logger.trace(id, failure.trace);
+    }
     metrics.count(usedAttempt ? "retries" : "postponed");
   } else if (error !== "") {
     settings.logger.warn(`message ${job.message.id} will run alone: ${error}`);

@@ -1,6 +1,7 @@
 /** Decides what the error of an attempt means for its messages. */
 import {
   describe,
+  isConflict,
   PermanentError,
   RetryAfterError,
   UnavailableError,
@@ -8,6 +9,7 @@ import {
 } from "../errors";
 import type { Failure, Job } from "./job";
 import type { Settings } from "./options";
+import { backoff } from "./waiting";
 
 const DAY_MS = 86_400_000;
 /** A longer delay is probably a timestamp. */
@@ -46,7 +48,23 @@ export function classify<Tx>(settings: Settings<Tx>, fault: Fault, jobs: Job[]):
     );
     return { ...failure, postponement: "outage" };
   }
-  return { ...failure, permanent: error instanceof PermanentError };
+  if (error instanceof PermanentError) return { ...failure, permanent: true };
+  return isConflict(error) ? conflict(settings, failure, jobs) : failure;
+}
+
+/** A serialization failure or a deadlock is not the message's fault, so it spares the last attempt. */
+function conflict<Tx>(settings: Settings<Tx>, failure: Failure, jobs: Job[]): Failure {
+  const { maxAttempts, initialBackoffMs, maxBackoffMs, logger } = settings;
+  const { message, attempts } = jobs[0] as Job;
+  if (jobs.length > 1 || (attempts ?? 0) + 1 < maxAttempts) return failure;
+  logger.warnThrottled(
+    "conflict",
+    `message ${message.id} conflicted with another transaction, and is postponed: ${failure.error}`,
+  );
+  return {
+    ...failure,
+    postponement: Math.ceil(backoff(maxAttempts, initialBackoffMs, maxBackoffMs)),
+  };
 }
 
 function textOf({ error, ended }: Fault, isMySql: boolean): string {

@@ -19,6 +19,8 @@ export class Status {
   lag: (() => number) | undefined;
   /** Whether a process of this consumer crashed lately. */
   careful = false;
+  /** Whether an operator has paused the consumer. */
+  paused = false;
 
   health(): Health {
     const state = this.state();

@@ -4,6 +4,7 @@ import type { BrokerDelivery } from "./source";
 /** A failed attempt, as `inbox_requeue` receives it. */
 export interface Failure {
   readonly error: string;
+  readonly trace?: string | undefined;
   readonly permanent: boolean;
   /** The attempt's ticket, or null if its commit failed. */
   readonly ticket: string | null;

@@ -37,6 +37,8 @@ export class Leases<Tx> {
     for (const lane of fromQueue.byName.values()) {
       if (this.state.stopping.aborted) {
         fromQueue.truncate(lane);
+      } else if (this.state.status.paused) {
+        fromQueue.truncate(lane, (job) => Boolean(job.deferral ?? job.suspectedCommit));
       } else if (now < lane.createdAt + GIVE_BACK_MS) {
         this.giveBackAt = lane.createdAt + GIVE_BACK_MS;
         break;

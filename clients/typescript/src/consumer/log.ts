@@ -39,6 +39,19 @@ export class Log implements Logger {
     this.warn(message);
   }
 
+  /** Indents each line, so that none can pass for a log entry. `traceOf` has escaped the rest. */
+  trace(messageId: string, trace: string | undefined): void {
+    if (trace === undefined) return;
+    const heading = oneLine(`consumer "${this.consumer}": stack trace of message ${messageId}:`);
+    this.logger.warn([heading, ...trace.split("\n")].join("\n  "));
+  }
+
+  paused(isPaused: boolean): void {
+    if (isPaused)
+      this.write("warn", " is paused. Hint: `outbox resume` lets its handlers run again");
+    else this.write("info", " is resumed");
+  }
+
   stopped(level: "info" | "error", cause: string): void {
     this.write(level, ` stopped: ${cause}`);
   }
@@ -54,7 +67,7 @@ export class Log implements Logger {
 }
 
 /** An error can quote a payload, which must not forge a line of the log output. */
-function oneLine(text: string): string {
+export function oneLine(text: string): string {
   return text.replace(/[\p{Cc}\u2028\u2029]/gu, (found) =>
     found === "\n" ? "\\n" : `\\u${found.charCodeAt(0).toString(16).padStart(4, "0")}`,
   );

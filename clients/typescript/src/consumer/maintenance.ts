@@ -1,9 +1,11 @@
+import { type HeartbeatEvent, type Progress, type Response, sendHeartbeat } from "./heartbeat";
 import type { Scheduler } from "./scheduler";
 import type { State } from "./state";
-import type { HeartbeatEvent, Progress } from "./store";
 import { Signal, sleep } from "./waiting";
 
 const PRUNE_INTERVAL_MS = 3_600_000;
+/** The longest time between the reports of a paused consumer, and so until it resumes. */
+const PAUSED_INTERVAL_MS = 2000;
 
 /** Sends this process's heartbeats and progress reports, and prunes the inbox. @internal */
 export class Maintenance<Tx> {
@@ -12,6 +14,8 @@ export class Maintenance<Tx> {
   /** Deleted records that no heartbeat has carried yet. */
   private lost = 0;
   private finished = 0;
+  private sequence: number | null = null;
+  private warnings: string[] = [];
 
   constructor(
     private readonly state: State<Tx>,
@@ -35,10 +39,12 @@ export class Maintenance<Tx> {
     const { settings, status, stopping, drained } = this.state;
     while (this.started && !drained.aborted) {
       const { finished } = this.scheduler;
-      const progressed = status.fetched && (finished > this.finished || this.scheduler.isIdle());
+      const isIdle = status.paused || this.scheduler.isIdle();
+      const progressed = status.fetched && (finished > this.finished || isIdle);
       const event = progressed ? "progress" : "alive";
       if (await this.send(stopping.aborted ? "stopping" : event)) this.finished = finished;
-      await this.signal.wait(settings.reportIntervalMs);
+      const limit = status.paused ? PAUSED_INTERVAL_MS : Infinity;
+      await this.signal.wait(Math.min(settings.reportIntervalMs, limit));
     }
   }
 
@@ -65,16 +71,35 @@ export class Maintenance<Tx> {
   }
 
   private async send(event: HeartbeatEvent): Promise<boolean> {
-    const { status, store } = this.state;
+    const { activity, store } = this.state;
     const { lost } = this;
     try {
-      status.careful = await this.state.inTime(store.report(event, lost, this.progress()));
+      const heartbeat = {
+        event,
+        lost,
+        progress: this.progress(),
+        report: activity.report(this.sequence),
+      };
+      this.receive(await this.state.inTime(sendHeartbeat(store, heartbeat)));
       this.lost -= lost;
       return true;
     } catch (error) {
       this.state.warn("cannot report progress", error);
       return false;
     }
+  }
+
+  private receive({ careful, paused = false, sequence = null, warnings = [] }: Response): void {
+    const { status, settings, poll } = this.state;
+    status.careful = careful;
+    this.sequence = sequence;
+    for (const text of warnings) if (!this.warnings.includes(text)) settings.logger.warn(text);
+    this.warnings = warnings;
+    if (paused === status.paused) return;
+    status.paused = paused;
+    settings.logger.paused(paused);
+    this.state.fetchDue = true;
+    poll.set();
   }
 
   /** A process that has not fetched cannot know that nothing waits. */

@@ -7,8 +7,9 @@ import {
   checkText,
   rejectUnknown,
 } from "../checks";
-import { type Database, schemaOf, type SchemaOption } from "../database";
+import { type Database, type Isolation, schemaOf, type SchemaOption } from "../database";
 import { inTraceContext } from "../tracing";
+import { handlerIsolation, type HandlerIsolation } from "../transaction";
 import type { Delivery } from "./delivery";
 import type { Handler } from "./handlers";
 import { Log, type Logger } from "./log";
@@ -24,7 +25,8 @@ export interface DeadLetter {
   readonly error: string;
 }
 
-export interface ConsumerOptions<Tx, M extends Message = Message> extends SchemaOption {
+export interface ConsumerOptions<Tx, M extends Message = Message>
+  extends SchemaOption, HandlerIsolation {
   /** Identifies the consumer in the inbox. Also the Kafka consumer group. 1 to 63 bytes. */
   name: string;
   database: Database<Tx>;
@@ -117,14 +119,19 @@ export interface AnyOptions<Tx> extends Omit<
 
 type WithoutDefault =
   "source" | "signal" | "schema" | "inboxRetentionMs" | "idHeader" | "onDeadLetter" | "connections";
-type Replaced = "progressIntervalMs" | "handler" | "batchHandler" | "logger";
+type Replaced = "progressIntervalMs" | "handler" | "batchHandler" | "logger" | "isolation";
 
 /** Validated options with their defaults. A single handler is a batch handler for one message. */
 export type Settings<Tx> = Pick<AnyOptions<Tx>, WithoutDefault> & {
   [Name in Exclude<keyof AnyOptions<Tx>, WithoutDefault | Replaced>]: NonNullable<
     AnyOptions<Tx>[Name]
   >;
-} & { batchHandler: BatchHandler<Tx | Delivery<Tx>>; logger: Log };
+} & {
+  batchHandler: BatchHandler<Tx | Delivery<Tx>>;
+  logger: Log;
+  isolation: Isolation | undefined;
+  topics: readonly string[];
+};
 
 export function settingsOf<Tx>({
   name,
@@ -136,6 +143,7 @@ export function settingsOf<Tx>({
   signal,
   schema,
   transactional = true,
+  isolation,
   workers = 4,
   connections,
   maxAttempts = 12,
@@ -182,6 +190,8 @@ export function settingsOf<Tx>({
     name,
     database,
     source: source?.inbox === undefined ? source : undefined,
+    topics: source?.topics ?? [],
+    isolation: handlerIsolation(isolation),
     batchHandler: (batchHandler
       ? checkFunction("batchHandler", batchHandler)
       : forOne(checkFunction("handler", handler))) as Settings<Tx>["batchHandler"],

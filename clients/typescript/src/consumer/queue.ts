@@ -107,7 +107,8 @@ export class Queue<Tx> {
   /** Returns how many messages to ask for. */
   private room(): number {
     const { exclusive, stalled, fromQueue, window, idleWorkers } = this.scheduler;
-    if (exclusive || stalled || this.state.stopping.aborted) return 0;
+    const { status, stopping } = this.state;
+    if (exclusive || stalled || status.paused || stopping.aborted) return 0;
     return fromQueue.bytes < MAX_PENDING_BYTES ? window.room(fromQueue.jobs, idleWorkers) : 0;
   }
 

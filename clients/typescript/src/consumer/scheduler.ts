@@ -109,7 +109,7 @@ export class Scheduler<Tx> {
     const { status, stopping } = this.state;
     if (this.running.size === 0) this.exclusive = false;
     const isLeased = performance.now() < this.leasedUntil;
-    while (this.idleWorkers > 0 && !this.exclusive) {
+    while (this.idleWorkers > 0 && !this.exclusive && !status.paused) {
       const line = this.ready.next(isLeased);
       if (line === undefined || !status.databaseAvailable || stopping.aborted) return;
       this.exclusive = (line.lanes[0]?.jobs[0] as Job).alone;

@@ -4,11 +4,16 @@ import type { Logger } from "./log";
 /** Where a consumer reads. `kafka()` and `rabbitmq()` create one. */
 export interface Source {
   readonly broker: string;
+  /** @internal */
+  readonly kind?: "kafka" | "rabbitmq";
+  /** What it reads, or would read with a broker. Empty if that is unknown. @internal */
+  readonly topics?: readonly string[];
   /** The `NAME` of the URL `inbox:NAME`, which stands for no broker. @internal */
   readonly inbox?: string;
   /**
    * Reads over one connection. Resolves after `drained`, once the finished messages are
-   * acknowledged. Rejects if the connection fails; the consumer then calls it again.
+   * acknowledged, or during a pause. Rejects if the connection fails. Until its shutdown, the
+   * consumer then calls it again.
    * @internal
    */
   read(reader: Reader): Promise<void>;
@@ -36,6 +41,8 @@ export interface Reader {
   lost(count: number): void;
   /** Whether the consumer holds less than `factor` times its limits. Default: 1. */
   hasRoom(factor?: number): boolean;
+  /** Whether the consumer is paused, and its last handler has finished. */
+  isPaused(): boolean;
   /** Called when there is room again. The source sets it. */
   onRoom?: () => void;
   submit(delivery: BrokerDelivery): void;

@@ -1,4 +1,5 @@
 import { rootMessage, SetupError } from "../errors";
+import { Activity } from "./activity";
 import { Completer } from "./completer";
 import { Connections, NoResponseError } from "./connections";
 import type { Status } from "./health";
@@ -17,6 +18,7 @@ const NO_ATTEMPT = ". No retry attempt is used";
 /** What the parts of one running consumer share. @internal */
 export class State<Tx> {
   readonly store: Store<Tx>;
+  readonly activity: Activity;
   readonly metrics: Metrics;
   readonly connections: Connections<Tx>;
   readonly completer: Completer<Tx>;
@@ -39,6 +41,7 @@ export class State<Tx> {
     readonly status: Status,
   ) {
     this.store = new Store(settings);
+    this.activity = new Activity(settings.workers, settings.source, settings.topics);
     this.metrics = new Metrics(settings.name);
     this.connections = new Connections(settings);
     this.completer = new Completer(this.store, this.connections);

@@ -1,11 +1,13 @@
 /** The calls of the inbox's functions, which consumer/README.md describes. */
 import { randomUUID } from "node:crypto";
-import { storable } from "../checks";
-import { plain, type Query, schemaOf, sql, type Statement, withHint } from "../database";
-import { discardConnection, rootMessage, SetupError } from "../errors";
+import { storable, truncate } from "../checks";
+import { plain, type Query, sql, type Statement, withHint } from "../database";
+import { rootMessage, SetupError } from "../errors";
 import * as mysql from "../mysql";
 import type { Reserved } from "../reserved";
-import { shortcuts, unchecked } from "../transaction";
+import { shortcuts } from "../transaction";
+import { storedType } from "./activity";
+import { type Argument, Calls } from "./calls";
 import type { Failure, Job } from "./job";
 import type { Settings } from "./options";
 import { columns, firstText, JOB_COLUMNS, jobOf, text } from "./rows";
@@ -18,36 +20,23 @@ const MAX_ERROR_BYTES = 3900;
 /** From this size on, MySQL's `inbox_claim_recorded` is the cheaper claim. It needs no record. */
 const MYSQL_SET_BASED_JOBS = 4;
 
-/** A PostgreSQL type and a value. */
-type Argument = [type: string, value: string | Buffer | number | boolean | bigint | null];
-
-export type HeartbeatEvent = "start" | "alive" | "progress" | "stopping" | "stop";
-
-export interface Progress {
-  waitsSince: Date | undefined;
-  waiting: number | undefined;
-}
-
 export interface Deferred {
   outcome: "waiting" | "dead" | "done" | "full";
   attempts: number;
   error: string;
 }
 
-export class Store<Tx> {
-  readonly isMySql: boolean;
+export class Store<Tx> extends Calls<Tx> {
   /** If false, `inbox_due` and `inbox_defer` stand in for `inbox_fetch` and `inbox_requeue`. */
   hasQueue = true;
   /** Whether the schema has `inbox_fetch_lanes`, and the functions that came with it. */
   hasRuns = true;
-  private readonly run = randomUUID().replaceAll("-", "");
-  private readonly schema: string;
+  readonly run = randomUUID().replaceAll("-", "");
   /** For fetches and heartbeats, if the handlers depend on their leases. */
-  private readonly reserved: Reserved | undefined;
+  readonly reserved: Reserved | undefined;
 
-  constructor(private readonly settings: Settings<Tx>) {
-    this.isMySql = settings.database.dialect === "mysql";
-    this.schema = schemaOf(settings).quoted;
+  constructor(settings: Settings<Tx>) {
+    super(settings);
     const own = shortcuts(settings.database);
     if (!settings.transactional && (own.poolUsage?.()?.size ?? 1) !== 1)
       this.reserved = own.reserved;
@@ -164,6 +153,32 @@ export class Store<Tx> {
     });
   }
 
+  /** Like `requeue`, and also stores the event type and the trace, if it can. */
+  async requeueFailed(job: Job, failure: Failure, retryMs: number | null): Promise<Deferred> {
+    const record = this.call("inbox_record_failure", [
+      ["uuid", job.reference.slice(0, 32)],
+      ["text", storedType(job)],
+      ["text", failure.trace ?? null],
+    ]);
+    let isRecording = false as boolean;
+    try {
+      return await this.transaction(async (query) => {
+        const result = await this.requeue(job, failure, retryMs, query);
+        isRecording = this.hasRuns && result.outcome !== "done";
+        if (isRecording) await query(record);
+        isRecording = false;
+        return result;
+      });
+    } catch (error) {
+      if (!isRecording) throw error;
+      this.settings.logger.warnThrottled(
+        "trace",
+        `cannot store a stack trace: ${rootMessage(error)}`,
+      );
+      return await this.requeue(job, failure, retryMs);
+    }
+  }
+
   async requeue(
     job: Job,
     failure: Failure | undefined,
@@ -186,7 +201,7 @@ export class Store<Tx> {
         ["bytea", packEnvelope(message)],
         ["bigint", message.time.getTime()],
         ["integer", job.attempts],
-        ["text", failure ? errorText(failure.error) : null],
+        ["text", failure ? truncate(failure.error, MAX_ERROR_BYTES) : null],
         ["bigint", retryMs],
         ["text", failure?.ticket ?? null],
         ["integer", this.settings.maxAttempts],
@@ -217,27 +232,6 @@ export class Store<Tx> {
     return rows.map((row) => jobOf(row, 1, this.isMySql));
   }
 
-  /** Returns whether the process must be careful. */
-  report(event: HeartbeatEvent, lost: number, progress?: Progress): Promise<boolean> {
-    const instance: Argument = ["text", this.settings.instance];
-    const work = async (query: Query): Promise<boolean> => {
-      if (progress) {
-        const noRate: Argument = ["float8", null];
-        const since = progress.waitsSince?.toISOString() ?? null;
-        await query(
-          this.call("report_consumer", [
-            ["timestamptz", since],
-            ["bigint", progress.waiting ?? null],
-            instance,
-            ...(this.isMySql ? [noRate, noRate] : []),
-          ]),
-        );
-      }
-      return ["true", "1"].includes(firstText(await query(this.heartbeat(instance, event, lost))));
-    };
-    return this.reserved?.transaction(this.isMySql, work) ?? this.transaction(work);
-  }
-
   /** Prunes one batch of inbox entries. Returns whether more may be left. */
   prune(ageMs: number): Promise<boolean> {
     return this.transaction(async (query) => {
@@ -247,20 +241,6 @@ export class Store<Tx> {
       const rows = await query(this.call("prune_inbox", [age, ["integer", PRUNE_ROWS]]));
       return Number(firstText(rows)) >= PRUNE_ROWS;
     });
-  }
-
-  private heartbeat(instance: Argument, event: HeartbeatEvent, lost: number): Statement {
-    if (!this.hasRuns) {
-      const known = event === "stopping" ? "alive" : event;
-      return this.call("inbox_heartbeat", [instance, ["text", known], ["bigint", lost]]);
-    }
-    return this.call("inbox_run_heartbeat", [
-      instance,
-      ["uuid", this.run],
-      ["text", event],
-      ["bigint", lost],
-      ["integer", this.settings.reportIntervalMs],
-    ]);
   }
 
   private fetchRows(held: string, maxRows: number, laneRows?: number): Promise<unknown[]> {
@@ -287,49 +267,6 @@ export class Store<Tx> {
       throw withHint(error);
     });
   }
-
-  private async value(name: string, rest: Argument[]): Promise<string> {
-    return firstText(await this.once(this.call(name, rest)));
-  }
-
-  /** Builds a call whose first argument is the consumer. `list` is PostgreSQL's select list. */
-  private call(name: string, rest: Argument[], list?: string): Statement {
-    const all: Argument[] = [["text", this.settings.name], ...rest];
-    if (this.isMySql) {
-      const values = all.map(([, value]) => (typeof value === "boolean" ? Number(value) : value));
-      return mysql.procedure(name, ...values);
-    }
-    const places = all.map(([type]) =>
-      type === "bytea" ? "decode(\0::text, 'base64')" : `\0::text::${type}`,
-    );
-    const called = `${this.schema}.${name}(${places.join(", ")})`;
-    return {
-      strings: (list ? `select ${list} from ${called}` : `select ${called}::text as value`).split(
-        "\0",
-      ),
-      values: all.map(([, value]) =>
-        Buffer.isBuffer(value) ? value.toString("base64") : (value?.toString() ?? null),
-      ),
-    };
-  }
-
-  private once(statement: Statement): Promise<unknown[]> {
-    return this.transaction((query) => query(statement));
-  }
-
-  /** A connection on which one of these calls fails is not used again. */
-  private async transaction<T>(work: (query: Query) => Promise<T>): Promise<T> {
-    const { database } = this.settings;
-    try {
-      return await unchecked(database, (tx) =>
-        work((statement) => database.query(tx, statement)).catch((error: unknown) => {
-          throw discardConnection(error);
-        }),
-      );
-    } catch (error) {
-      throw withHint(error);
-    }
-  }
 }
 
 function references(jobs: Job[]): Argument {
@@ -338,9 +275,4 @@ function references(jobs: Job[]): Argument {
 
 function claimed(jobs: Job[]): Argument[] {
   return [references(jobs), ["integer", jobs[0]?.attempts ?? null]];
-}
-
-function errorText(error: string): string {
-  const whole = storable(error);
-  return whole.slice(0, new TextEncoder().encodeInto(whole, new Uint8Array(MAX_ERROR_BYTES)).read);
 }

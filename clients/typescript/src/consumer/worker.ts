@@ -7,6 +7,7 @@ import { classify, type Fault } from "./failure";
 import { referenceOf } from "./identity";
 import { type Failure, finish, hasDeferral, isRevoked, type Job } from "./job";
 import type { State } from "./state";
+import { traceOf } from "./trace";
 import { Verdict } from "./verdict";
 import { backoff } from "./waiting";
 import { attemptWithoutTransaction } from "./without-transaction";
@@ -37,10 +38,16 @@ async function attempt<Tx>(state: State<Tx>, batch: Batch): Promise<boolean> {
   const { jobs } = batch;
   if (batch.recorded && !(await record(state, jobs))) return true;
   const run = state.settings.transactional ? attemptInTransaction : attemptWithoutTransaction;
-  const result = await run(state, batch);
+  const { activity } = state;
+  const startedAt = performance.now();
+  activity.running.set(jobs, startedAt);
+  const result = await run(state, batch).finally(() => activity.running.delete(jobs));
   if (result === undefined) return false;
   const { verdicts, fault } = result;
-  if (fault) return await failed(state, batch, verdicts, fault);
+  const ms = performance.now() - startedAt;
+  const handled = jobs.filter((_, n) => verdicts[n] === Verdict.Apply);
+  if (fault) return await failed(state, batch, handled, fault, ms);
+  activity.count(handled, "applied", ms);
   committed(state, jobs, verdicts);
   if (verdicts.includes(Verdict.Defer)) await waitForDrainingKeys(state, jobs);
   return true;
@@ -110,13 +117,15 @@ function committed<Tx>(state: State<Tx>, jobs: Job[], verdicts: Verdict[]): void
 async function failed<Tx>(
   state: State<Tx>,
   { jobs, cancellation }: Batch,
-  verdicts: Verdict[],
+  handled: Job[],
   fault: Fault,
+  ms: number,
 ): Promise<boolean> {
   const { logger } = state.settings;
-  const failure = classify(state.settings, fault, jobs);
+  // JavaScript cannot show where a handler waits. A timeout's stack would be the timer's.
+  const trace = fault.error === cancellation.reason ? undefined : traceOf(fault.error);
+  const failure = { ...classify(state.settings, fault, jobs), trace };
   const { ended } = failure;
-  const handled = jobs.filter((_, n) => verdicts[n] === Verdict.Apply);
   if (failure.ticket !== null) for (const job of handled) job.suspectedCommit = failure;
   if (failure.postponement !== undefined) return postpone(state, handled, failure);
   if (cancellation.excusesFailure && !fault.ended) return false;
@@ -127,6 +136,7 @@ async function failed<Tx>(
     return false;
   }
   if (ended || jobs.length === 1) {
+    state.activity.count(handled, "failed", ms);
     for (const job of handled) job.deferral = failure;
   } else {
     const line = `a batch of ${jobs.length} messages failed and will be split: ${failure.error}`;

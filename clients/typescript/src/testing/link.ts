@@ -1,13 +1,16 @@
 /** Gives the test helpers one way to use the handle of any database library. */
 import { type Database, plain, type Query, scalar } from "../database";
+import { databaseOf } from "../driver";
+import * as knex from "../drivers/knex";
+import * as kysely from "../drivers/kysely";
+import * as mysql2 from "../drivers/mysql2";
+import * as pg from "../drivers/pg";
+import * as postgres from "../drivers/postgres";
+import * as prisma from "../drivers/prisma";
+import * as sequelize from "../drivers/sequelize";
+import * as typeorm from "../drivers/typeorm";
 import { mysqlErrno } from "../errors";
-import * as withKnex from "../knex";
-import * as mysqlPool from "../mysql-pool";
-import * as pool from "../pool";
-import * as withPrisma from "../prisma";
-import { explainAborted } from "../transaction";
-
-type Work<T> = (tx: object) => Promise<T>;
+import { explainAborted, READ_COMMITTED, shortcuts } from "../transaction";
 
 export interface Link {
   readonly isMySql: boolean;
@@ -23,8 +26,7 @@ interface Library extends Database<object> {
 
 const SAVEPOINT = "savepoint commitsend_test";
 
-export function linkTo(handle: unknown): Link {
-  const library = libraryOf(handle);
+export function linkTo(handle: unknown, library: Library = libraryOf(handle)): Link {
   const isMySql = library.dialect === "mysql";
   const on =
     (tx: object): Query =>
@@ -38,10 +40,12 @@ export function linkTo(handle: unknown): Link {
     isMySql,
     query,
     async isolated(work) {
+      const run = (tx: object): ReturnType<typeof work> => work(tx, on(tx));
       if (library !== handle && (library.isOpen ?? (await isOpen(query, isMySql)))) {
-        return await inSavepoint(query, () => work(handle as object, query));
+        return await (shortcuts(library).savepoint?.(handle as object, run) ??
+          inSavepoint(query, () => run(handle as object)));
       }
-      return await library.transaction((tx) => work(tx, on(tx)));
+      return await library.transaction(run, READ_COMMITTED);
     },
   };
 }
@@ -51,29 +55,27 @@ function libraryOf(handle: unknown): Library {
     (handle as Record<string, unknown> | null | undefined)?.[name] !== undefined;
   const known = handle as never;
   if (has("$queryRawUnsafe")) {
-    return { ...withPrisma.database(known), isOpen: !has("$connect") };
+    return { ...databaseOf(prisma.driverWith(), known), isOpen: !has("$connect") };
   }
-  if (has("raw") && has("client")) return withKnex.database(known);
-  if (has("session") && has("select")) return drizzle(known);
+  if (has("raw") && has("client")) return databaseOf(knex.driver, known);
+  if (has("session") && has("select")) {
+    // eslint-disable-next-line @typescript-eslint/no-require-imports -- it loads drizzle-orm
+    const { driver } = require("../drivers/drizzle") as typeof import("../drivers/drizzle");
+    return databaseOf(driver, known);
+  }
+  if (has("getRepository") || has("broadcaster")) return databaseOf(typeorm.driverWith(), known);
+  if (has("getDialect") || has("afterCommit")) return databaseOf(sequelize.driver, known);
+  if (has("withoutPlugins")) return databaseOf(kysely.driver, known);
+  if (has("unsafe")) return databaseOf(postgres.driver, known);
   if (has("transaction") && has("query")) return known;
-  if (has("getConnection")) return mysqlPool.mysqlDatabase(mysqlPool.promised(known));
-  if (has("beginTransaction")) return oneConnection(known, "mysql", mysqlPool.query);
-  if (has("totalCount")) return pool.postgresDatabase(known);
-  if (has("query")) return oneConnection(known, "postgresql", pool.query);
+  if (has("getConnection")) return databaseOf(mysql2.driver, known);
+  if (has("beginTransaction")) return oneConnection(known, "mysql", mysql2.query);
+  if (has("totalCount")) return databaseOf(pg.driver, known);
+  if (has("query")) return oneConnection(known, "postgresql", pg.query);
   throw new TypeError(
-    "expected a connection or transaction of pg, mysql2, Prisma, Knex or Drizzle. " +
+    "expected a connection or transaction of a supported library, or the result of database(). " +
       "Hint: without a database, use FakeOutbox",
   );
-}
-
-function drizzle(db: { transaction<T>(work: Work<T>): Promise<T> }): Library {
-  // eslint-disable-next-line @typescript-eslint/no-require-imports -- it loads drizzle-orm
-  const { isMySql, query } = require("../drizzle-query") as typeof import("../drizzle-query");
-  return {
-    dialect: isMySql(db) ? "mysql" : "postgresql",
-    query,
-    transaction: (work) => db.transaction(work),
-  };
 }
 
 function oneConnection(

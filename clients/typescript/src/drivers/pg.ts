@@ -1,18 +1,63 @@
 /** Transactions on a pg pool. A lost connection cannot end the process. */
 import type { ClientBase, Pool, PoolClient, QueryResult } from "pg";
-import { type Database, numbered, type Statement } from "./database";
-import { discardConnection, EndedTransactionError, spoilsConnection } from "./errors";
-import { lend } from "./lease";
-import { reservedOf } from "./reserved";
-import { explainAborted, MARK, publish, READ_MARK } from "./transaction";
+import { numbered, type Statement, type TransactionOptions } from "../database";
+import type { OwnDriver } from "../driver";
+import { discardConnection, EndedTransactionError, spoilsConnection } from "../errors";
+import { hasEnded, lend } from "../lease";
+import { reservedOf } from "../reserved";
+import {
+  explainAborted,
+  MARK,
+  type OwnDatabase,
+  type PoolUsage,
+  READ_COMMITTED,
+  READ_MARK,
+} from "../transaction";
 
-const BEGIN = "begin isolation level read committed";
 const NEEDS_ESCAPE = /[^\w-]/;
 
-export function postgresDatabase(pool: Pool): Database<PoolClient> {
+export const driver: OwnDriver<ClientBase | Pool, PoolClient> = {
+  dialect(client) {
+    // TypeORM's objects have a `query` too, with another result.
+    if (!("@instanceof" in client || "broadcaster" in client)) return "postgresql";
+    throw new TypeError('expected a client or pool of pg. Hint: import from "commitsend/typeorm"');
+  },
+  query,
+  transaction: (pool: Pool, work, options) =>
+    withClient(pool, async (client) => {
+      await client.query(begin(options));
+      const result = await lend(client, work);
+      await client.query("commit");
+      return result;
+    }),
+  shortcuts,
+  inTransaction(client) {
+    if ("totalCount" in client || hasEnded(client)) return "no";
+    // Older versions of pg do not report the status. It is null before the client has connected.
+    const status = (client as Partial<ClientBase>).getTransactionStatus?.();
+    if (status === null) return "no";
+    const isCurrent = (client as { readyForQuery?: boolean }).readyForQuery;
+    if (status === undefined || !isCurrent) return "ask";
+    return status === "I" ? "no" : "yes";
+  },
+  hint: 'pass a client on which you have awaited query("begin")',
+};
+
+export function usageOf(pool: Pool): PoolUsage {
+  return {
+    size: (pool as Partial<Pool>).options?.max ?? 0,
+    used: pool.totalCount - pool.idleCount,
+    waiting: pool.waitingCount,
+  };
+}
+
+function begin({ isolation }: TransactionOptions): string {
+  return isolation ? `begin isolation level ${isolation}` : "begin";
+}
+
+function shortcuts(pool: Pool): Partial<OwnDatabase<PoolClient>> {
   if (!pool.listeners("error").includes(ignore)) pool.on("error", ignore);
-  return publish<PoolClient>({
-    query,
+  return {
     reserved: reservedOf(pool, async () => {
       const client = (await pool.connect()).on("error", ignore);
       return {
@@ -23,30 +68,21 @@ export function postgresDatabase(pool: Pool): Database<PoolClient> {
         },
       };
     }),
-    poolUsage: () => ({
-      size: (pool as Partial<Pool>).options?.max ?? 0,
-      used: pool.totalCount - pool.idleCount,
-      waiting: pool.waitingCount,
-    }),
-    transaction: (work) =>
+    poolUsage: () => usageOf(pool),
+    transaction: (work, options = {}) =>
       withClient(pool, async (client) => {
-        await client.query(`${BEGIN}; ${MARK}`);
+        await client.query(`${begin(options)}; ${MARK}`);
         const result = await lend(client, work);
         const { rows } = await client.query<{ value: string }>(READ_MARK).catch(explainAborted);
         if (rows[0]?.value !== "open") throw new EndedTransactionError();
         await client.query("commit");
         return result;
       }),
-    unchecked: (work) =>
-      withClient(pool, async (client) => {
-        await client.query(BEGIN);
-        const result = await lend(client, work);
-        await client.query("commit");
-        return result;
-      }),
-    execute: (plan) =>
+    execute: (plan, options) =>
       withClient(pool, async (client, throwIfLost) => {
-        const begun: unknown = await client.query(`${BEGIN}; ${inline(client, plan.first)}`);
+        const begun: unknown = await client.query(
+          `${begin(options)}; ${inline(client, plan.first)}`,
+        );
         const [, { rows }] = begun as [unknown, QueryResult];
         const last = await lend(client, (tx) => plan.work(tx, rows));
         throwIfLost();
@@ -56,13 +92,13 @@ export function postgresDatabase(pool: Pool): Database<PoolClient> {
     fetch: (statement) =>
       withClient(pool, async (client) => {
         const results: unknown = await client
-          .query(`${BEGIN}; ${inline(client, statement)}; commit`)
+          .query(`${begin(READ_COMMITTED)}; ${inline(client, statement)}; commit`)
           .catch((error: unknown) => {
             throw discardConnection(error);
           });
         return (results as [unknown, QueryResult<object>])[1].rows;
       }),
-  });
+  };
 }
 
 export async function query(client: ClientBase | Pool, statement: Statement): Promise<unknown[]> {

@@ -1,0 +1,86 @@
+/** postgres.js. Its types are not named here, because version 4 is an ES module. */
+import { numbered } from "../database";
+import type { OwnDriver } from "../driver";
+import { endedError } from "../lease";
+
+type Callback = (tx: Sql) => unknown;
+
+/** A pool has `begin`, and a transaction has `savepoint`. */
+interface Sql {
+  unsafe(
+    text: string,
+    values: unknown[],
+  ): { values(): Promise<unknown[][] & { columns?: { name: string }[] | null }> };
+  begin(mode: string, callback: Callback): Promise<unknown>;
+  savepoint?(...parameters: unknown[]): Promise<unknown>;
+}
+
+const SENDING = new Set<unknown>(["unsafe", "file", "notify", "savepoint"]);
+
+export const driver: OwnDriver<Sql> = {
+  dialect: () => "postgresql",
+  async query(sql, statement) {
+    const rows = await sql.unsafe(numbered(statement), [...statement.values]).values();
+    // The option `transform` may have renamed the columns. Each of ours is one lowercase word.
+    const names = (rows.columns ?? []).map(({ name }) => name.toLowerCase());
+    return Array.from(rows, (row) => Object.fromEntries(names.map((name, n) => [name, row[n]])));
+  },
+  inTransaction: (sql) => ("savepoint" in sql || "release" in sql ? "ask" : "no"),
+  outlivesTransaction: (sql) => "savepoint" in sql,
+  transaction: (sql, work, { isolation }) =>
+    lend((callback) => sql.begin(isolation ? `isolation level ${isolation}` : "", callback), work),
+  // Any error fails a transaction, unless it occurs in one of the library's own savepoints.
+  shortcuts: () => ({
+    savepoint: (tx, work) => tx.savepoint && lend(tx.savepoint.bind(tx), work),
+  }),
+  hint: "pass the tx of sql.begin(async (tx) => ...)",
+};
+
+/**
+ * Version 3 keeps sending a transaction's statements after its end or the loss of its connection,
+ * when that may have another borrower. This includes its own ROLLBACK, once a callback settles.
+ */
+async function lend<T>(
+  begin: (callback: Callback) => Promise<unknown>,
+  work: (tx: Sql) => Promise<T>,
+): Promise<T> {
+  let [isOpen, isReleased] = [true, false];
+  let working: Promise<T> | undefined;
+
+  const scoped =
+    (callback: Callback): Callback =>
+    async (tx) => {
+      try {
+        const result = callback(view(tx));
+        return await (Array.isArray(result) ? Promise.all(result) : result);
+      } finally {
+        if (isReleased) await new Promise(() => undefined);
+      }
+    };
+  const view = (tx: Sql): Sql =>
+    new Proxy(tx, {
+      apply(target, self, parameters): unknown {
+        if (!isOpen) throw endedError();
+        return Reflect.apply(target as never, self, parameters);
+      },
+      get(target, name): unknown {
+        if (!isOpen && SENDING.has(name)) throw endedError();
+        if (name !== "savepoint") return Reflect.get(target, name);
+        return (...given: unknown[]) => {
+          const parameters = given.map((one) =>
+            typeof one === "function" ? scoped(one as Callback) : one,
+          );
+          return Promise.race([target.savepoint?.(...parameters), ending]);
+        };
+      },
+    });
+
+  const ending = begin(scoped((tx) => (working = work(tx).finally(() => (isOpen = false)))));
+  try {
+    return (await ending) as T;
+  } finally {
+    [isOpen, isReleased] = [false, true];
+    // A lost connection settles `begin` early. The handler must not run beside its retry.
+    await working;
+  }
+}

@@ -1,0 +1,142 @@
+/** Sequelize 6 on pg or mysql2. */
+import type { Sequelize, Transaction } from "sequelize";
+import { isSupported, type OwnDriver } from "../driver";
+import { EndedTransactionError, SetupError, spoilsConnection } from "../errors";
+import type { PoolUsage } from "../transaction";
+import {
+  borrowingFrom,
+  type Connection,
+  destroy,
+  send,
+  sendingThrough,
+  suspendAutocommit,
+} from "./connection";
+
+type Handle = Sequelize | Transaction;
+
+/** What Sequelize's types do not declare. */
+interface Internals extends Transaction {
+  readonly sequelize: Sequelize;
+  readonly connection: Connection;
+  readonly parent?: Internals;
+  finished?: string;
+  cleanup(): void;
+  forceCleanup(): Promise<void>;
+}
+
+interface Pool {
+  /** Set with replication. */
+  write?: Pool;
+  maxSize: number;
+  using: number;
+  waiting: number;
+}
+
+const DIALECTS: Record<string, string> = { postgres: "postgresql", sqlite: "SQLite" };
+
+export const driver: OwnDriver<Handle, Transaction> = {
+  dialect,
+  ...sendingThrough(use),
+  inTransaction(handle) {
+    const current = transactionOf(handle);
+    return current && !hasFinished(current) ? "ask" : "no";
+  },
+  transaction(handle, work, { isolation }) {
+    const options: object = isolation ? { isolationLevel: isolation.toUpperCase() } : {};
+    return sequelizeOf(handle).transaction(options, (tx) =>
+      isSupported(dialect(handle)) ? supervise(tx as Internals, work) : work(tx),
+    );
+  },
+  shortcuts(handle) {
+    const sequelize = sequelizeOf(handle);
+    const manager = sequelize.connectionManager;
+    return {
+      savepoint: (tx, work) =>
+        sequelize.transaction({ transaction: transactionOf(tx) ?? null }, work),
+      poolUsage: () => usageOf(Reflect.get(manager, "pool") as Pool),
+      ...borrowingFrom(manager, async () => {
+        const connection = await borrow(sequelize);
+        return {
+          query: (statement) => send(connection, statement),
+          release(discard) {
+            if (!discard) return manager.releaseConnection(connection);
+            destroy(connection);
+            manager.destroyConnection(connection).catch(() => undefined);
+          },
+        };
+      }),
+    };
+  },
+  hint: "pass the transaction of sequelize.transaction(async (transaction) => ...)",
+};
+
+function sequelizeOf(handle: Handle): Sequelize {
+  const sequelize = (handle as Partial<Internals> | undefined)?.sequelize ?? handle;
+  if ("getDialect" in Object(sequelize)) return sequelize as Sequelize;
+  throw new TypeError(
+    "expected a Sequelize instance or transaction. Hint: pass transaction, not { transaction }",
+  );
+}
+
+function dialect(handle: Handle): string {
+  const name = sequelizeOf(handle).getDialect();
+  if (name !== "mariadb") return DIALECTS[name] ?? name;
+  throw new SetupError(
+    'Sequelize\'s dialect "mariadb" is not supported. Hint: use "mysql", which works with MariaDB',
+  );
+}
+
+/** After `Sequelize.useCLS`, an instance stands for the caller's transaction. */
+function transactionOf(handle: Handle): Internals | undefined {
+  if ("afterCommit" in handle) return handle as Internals;
+  const sequelize = sequelizeOf(handle);
+  const { _cls } = sequelize.constructor as { _cls?: { get(name: string): Internals | null } };
+  const current = _cls?.get("transaction");
+  return current?.sequelize === sequelize ? current : undefined;
+}
+
+function hasFinished({ finished, parent }: Internals): boolean {
+  return finished !== undefined || (parent ? hasFinished(parent) : false);
+}
+
+function usageOf(pool: Pool): PoolUsage {
+  const { maxSize, using, waiting } = pool.write ?? pool;
+  return { size: maxSize, used: using, waiting };
+}
+
+function borrow({ connectionManager }: Sequelize): Promise<Connection> {
+  return connectionManager.getConnection({ type: "write" }) as Promise<Connection>;
+}
+
+async function use<T>(handle: Handle, work: (connection: Connection) => Promise<T>): Promise<T> {
+  const current = transactionOf(handle);
+  if (current && hasFinished(current)) throw new EndedTransactionError();
+  if (current) return await work(current.connection);
+  const sequelize = sequelizeOf(handle);
+  const connection = await borrow(sequelize);
+  try {
+    return await work(connection);
+  } finally {
+    sequelize.connectionManager.releaseConnection(connection);
+  }
+}
+
+/** Sequelize has no hook for the release of the connection of our transaction. */
+async function supervise<T>(tx: Internals, work: (tx: Transaction) => Promise<T>): Promise<T> {
+  const restore = await suspendAutocommit(tx.connection);
+  const cleanup = tx.cleanup.bind(tx);
+  tx.cleanup = () => {
+    restore();
+    cleanup();
+  };
+  try {
+    return await work(tx);
+  } catch (error) {
+    if (spoilsConnection(error) && !hasFinished(tx)) {
+      tx.finished = "rollback";
+      destroy(tx.connection);
+      await tx.forceCleanup();
+    }
+    throw error;
+  }
+}
