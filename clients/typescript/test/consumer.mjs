@@ -237,6 +237,7 @@ describe("consumer", { timeout }, () => {
       [{ onDead: "block" }, /"skip" or "block_key"/],
       [{ onUnknownType: "skip" }, /"retry" or "dead_letter"/],
       [{ transactional: "false" }, /true or false/],
+      [{ isolation: "snapshot" }, /"serializable" or "default"/],
       [{ batchSize: 2 }, /either handler, or batchHandler/],
       [{ progressIntervalMs: 0 }, /IntervalMs must be an integer/],
     ]) {

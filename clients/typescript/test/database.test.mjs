@@ -6,9 +6,19 @@ import "./consumer.mjs";
 import pg from "pg";
 import { testCalls } from "./calls.mjs";
 import { testQueue } from "./queue.mjs";
+import { testScenarios } from "./scenarios.mjs";
 import { testSlowHandlers } from "./slow-handlers.mjs";
-import { hasEffect, libraries, pool, sessionsRunning } from "./support.mjs";
+import {
+  defaultToSerializable,
+  hasEffect,
+  libraries,
+  raise,
+  rows,
+  sessionsRunning,
+  url,
+} from "./support.mjs";
 import { testTestOutbox } from "./test-outbox.mjs";
+import { testTypeOrm } from "./typeorm.mjs";
 
 testCalls("PostgreSQL", libraries, "do $$ begin perform outbox.set_payload_limit(2097152); end $$");
 testQueue("PostgreSQL", libraries);
@@ -27,10 +37,20 @@ const destination = {
 };
 testTestOutbox("PostgreSQL", libraries, {
   async connect() {
-    const client = new pg.Client(pool.options);
+    const client = new pg.Client(url);
     await client.connect();
     return client;
   },
   addDestination: `insert into outbox.destination (name, publisher, config)
                    values ('d', 'd', '${JSON.stringify(destination)}')`,
+});
+testTypeOrm("PostgreSQL", libraries.TypeORM);
+testScenarios("PostgreSQL", {
+  url,
+  rows,
+  level: (read) => read("select current_setting('transaction_isolation') as value"),
+  byDefault: "serializable",
+  setDefault: defaultToSerializable,
+  settings: "select string_agg(setting, ',') as value from pg_settings where name not like '%.%'",
+  conflict: raise("40001"),
 });

@@ -1,12 +1,11 @@
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
-import { readFileSync } from "node:fs";
 import { describe, it } from "node:test";
 import { context, createTraceState, trace } from "@opentelemetry/api";
 import { AsyncLocalStorageContextManager } from "@opentelemetry/context-async-hooks";
 import { SetupError } from "commitsend";
 import * as withPg from "commitsend/pg";
-import { libraries, pool, prisma, rows } from "./support.mjs";
+import { libraries, pool, rows } from "./support.mjs";
 
 context.setGlobalContextManager(new AsyncLocalStorageContextManager().enable());
 
@@ -109,6 +108,9 @@ describe("enqueue", () => {
     client.release();
   });
 
+  it("names the module for a manager of TypeORM", () =>
+    assert.rejects(enqueue(libraries.TypeORM.outside.manager, "t", {}), /commitsend\/typeorm/));
+
   it("counts delay and expiry from the database's clock", async () => {
     const mark = await markOutbox(pool);
     const times = { delayMs: 3_600_000, expiresInMs: 7_200_000 };
@@ -164,19 +166,6 @@ describe("enqueue", () => {
     assert.deepEqual(
       (await enqueuedSince(pool, mark)).map(({ headers }) => headers),
       [{ traceparent: `00-${traceId}-${spanId}-01`, tracestate: "a=b" }, { traceparent: "own" }],
-    );
-  });
-
-  it("runs the quickstart's Prisma variant", async () => {
-    const page = new URL("../../../docs/quickstart/typescript.md", import.meta.url);
-    const [, body] = /from "commitsend\/prisma";(.*?)```/s.exec(readFileSync(page, "utf8"));
-    const snippet = new Function("prisma", "enqueue", `return (async () => {${body}})()`);
-    const mark = await markOutbox(pool);
-    await snippet(prisma, libraries.Prisma.module.enqueue);
-    const [message] = await enqueuedSince(pool, mark);
-    assert.deepEqual(
-      [message.topic, message.type, message.json()],
-      ["orders", "order.placed", { id: 42 }],
     );
   });
 });

@@ -13,10 +13,13 @@ import * as withPrisma from "commitsend/prisma";
 import { drizzle as drizzleMySql } from "drizzle-orm/mysql2";
 import { drizzle } from "drizzle-orm/node-postgres";
 import knex from "knex";
+import { Migrator } from "kysely";
 import mysql from "mysql2/promise";
 import pg from "pg";
 import { PrismaClient as MySqlClient } from "../build/prisma-mysql/index.js";
 import { PrismaClient } from "../build/prisma/index.js";
+import { open } from "./libraries.mjs";
+import { custom } from "./scenarios.mjs";
 
 const { OUTBOX_TEST_POSTGRES_URL: POSTGRES, OUTBOX_TEST_MYSQL_URL: MYSQL } = process.env;
 const ANYWHERE = { allowAutocommit: true };
@@ -164,3 +167,40 @@ describe("migrate on MySQL, in parallel databases", { concurrency: true }, () =>
   it("runs as a migration of Knex", () =>
     inEmpty(MYSQL, (uri) => asKnexMigration({ client: "mysql2", connection: { uri } })));
 });
+
+/** Calls `up` as each library's migration tool does. */
+const tools = {
+  async TypeORM(source, up) {
+    source.migrations.push({ name: "Outbox1700000000000", up });
+    await source.runMigrations();
+  },
+  async Kysely(db, up) {
+    const provider = { getMigrations: async () => ({ outbox: { up } }) };
+    const { error } = await new Migrator({ db, provider }).migrateToLatest();
+    assert.ifError(error);
+  },
+  Sequelize: (db, up) => up(db.getQueryInterface().sequelize),
+};
+
+for (const [title, server, version, more] of [
+  ["PostgreSQL", POSTGRES, 30, "postgres.js"],
+  ["MySQL", MYSQL, 6, "a custom driver"],
+]) {
+  for (const name of [...Object.keys(tools), more]) {
+    it(`migrates to a version on ${title} with ${name}`, () =>
+      inEmpty(server, async (url) => {
+        const { module, outside, close } = await (open[name] ?? custom)(url);
+        const up = (handle) => module.migrate(handle, { version });
+        try {
+          await assert.rejects(module.migrate(outside, { version: 999 }), /999.* Hint: upgrade/);
+          await assert.rejects(module.migrate(outside, { version: "1" }), RangeError);
+          await assert.rejects(module.markOutbox(outside), /^SetupError/);
+          await (tools[name] ?? up)(outside, up);
+          assert.equal(await module.markOutbox(outside), 0n);
+          await installs(module, outside);
+        } finally {
+          await close();
+        }
+      }));
+  }
+}

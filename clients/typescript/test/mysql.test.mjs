@@ -1,25 +1,22 @@
-// mysql2, Knex, Drizzle and Prisma on a real MySQL or MariaDB.
+// Each library on a real MySQL or MariaDB.
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { readdirSync, readFileSync } from "node:fs";
 import { after, describe, it } from "node:test";
 import { setImmediate } from "node:timers/promises";
-import { PrismaMariaDb } from "@prisma/adapter-mariadb";
 import { applyOnce, SetupError } from "commitsend";
-import * as withDrizzle from "commitsend/drizzle";
-import * as withKnex from "commitsend/knex";
 import * as withMysql2 from "commitsend/mysql2";
 import * as withPrisma from "commitsend/prisma";
-import { sql } from "drizzle-orm";
-import { drizzle } from "drizzle-orm/mysql2";
-import knex from "knex";
 import mysql from "mysql2/promise";
 import { PrismaClient } from "../build/prisma-mysql/index.js";
 import { testCalls } from "./calls.mjs";
+import { closeAll, mariaDbAdapter, openAll, PRISMA_LIMITS as LIMITS } from "./libraries.mjs";
 import { testQueue } from "./queue.mjs";
+import { testScenarios } from "./scenarios.mjs";
 import { testSlowHandlers } from "./slow-handlers.mjs";
 import { consumeFromMemory, message } from "./source.mjs";
 import { testTestOutbox } from "./test-outbox.mjs";
+import { testTypeOrm } from "./typeorm.mjs";
 
 const uri = process.env.OUTBOX_TEST_MYSQL_URL;
 if (!uri) throw new Error("set OUTBOX_TEST_MYSQL_URL to a MySQL superuser's URL");
@@ -36,70 +33,20 @@ await admin.query(`create database ${own}; use ${own};
   ${schema.replace(/^delimiter .*/gm, "").replaceAll("$$", ";")}
   create table outbox_migrations (version int, additive boolean);
   create table effect (name varchar(36));
+  create procedure conflict() signal sqlstate '40001' set mysql_errno = 1213;
   create table slot (id int primary key, n int);
   insert into slot values ${Array.from({ length: 99 }, (_, n) => `(${n + 1}, 0)`)}`);
 
 // The character set must not matter.
 const options = { uri, database: own, charset: "latin1" };
-const pool = mysql.createPool(options);
-const knexDb = knex({ client: "mysql2", connection: { ...options }, log: { warn() {} } });
-const drizzleDb = drizzle(pool);
-const adapter = () =>
-  new PrismaMariaDb(
-    `${Object.assign(new URL(uri), { pathname: own })}?connectTimeout=60000&acquireTimeout=120000`,
-  );
-const prisma = new PrismaClient({ adapter: withPrisma.withProcedures(adapter()) });
-const LIMITS = { maxWait: 120_000, timeout: 120_000 };
+const url = Object.assign(new URL(uri), { pathname: own }).href;
+const libraries = await openAll(url);
 
 after(async () => {
-  await Promise.all([knexDb.destroy(), pool.end(), prisma.$disconnect()]);
+  await closeAll(libraries);
   await admin.query(`drop database ${own}`);
   await admin.end();
 });
-
-const libraries = {
-  mysql2: {
-    module: withMysql2,
-    outside: pool,
-    database: withMysql2.database(pool),
-    async transaction(work) {
-      const connection = await mysql.createConnection(options);
-      try {
-        await connection.beginTransaction();
-        const result = await work(connection);
-        await connection.commit();
-        return result;
-      } catch (error) {
-        await connection.rollback();
-        throw error;
-      } finally {
-        await connection.end();
-      }
-    },
-    run: (tx, text) => tx.query(text),
-  },
-  Knex: {
-    module: withKnex,
-    outside: knexDb,
-    database: withKnex.database(knexDb),
-    transaction: (work) => knexDb.transaction(work),
-    run: (tx, text) => tx.raw(text),
-  },
-  Drizzle: {
-    module: withDrizzle,
-    outside: drizzleDb,
-    database: withDrizzle.database(pool, (connection) => drizzle(connection)),
-    transaction: (work) => drizzleDb.transaction(work),
-    run: (tx, text) => tx.execute(sql.raw(text)),
-  },
-  Prisma: {
-    module: withPrisma,
-    outside: prisma,
-    database: withPrisma.database(prisma, LIMITS),
-    transaction: (work) => prisma.$transaction(work, LIMITS),
-    run: (tx, text) => tx.$executeRawUnsafe(text),
-  },
-};
 
 testCalls("MySQL", libraries, "call outbox_set_payload_limit(2097152)");
 testQueue("MySQL", libraries);
@@ -204,15 +151,17 @@ for (const [library, { module, outside, database, transaction, run }] of Object.
 
     it("enqueues nothing after a deadlock or beside a failing sibling", async () => {
       const mark = await module.markOutbox(outside);
-      await transaction(async (tx) => {
+      const own = transaction(async (tx) => {
         await assert.rejects(deadlock((text) => run(tx, text)));
         await assert.rejects(module.enqueue(tx, "orders", 1), /outside a transaction/);
       });
+      // Only Sequelize notices the rollback.
+      await (library === "Sequelize" ? assert.rejects(own, /cannot be committed/) : own);
       const ignoring = database.transaction(async (tx) => {
         await module.enqueue(tx, "orders", 1);
         await assert.rejects(deadlock((text) => run(tx, text)));
       });
-      await assert.rejects(ignoring, /its transaction had ended/);
+      await assert.rejects(ignoring, /its transaction had ended|ended its transaction/);
       for (const begin of [transaction, database.transaction]) {
         let siblings;
         const failing = begin((tx) => {
@@ -318,7 +267,7 @@ it("mysql2 rejects a connection in autocommit, the callback API and a missing sc
 });
 
 it("Prisma's plain adapter is rejected with a hint", async () => {
-  const plain = new PrismaClient({ adapter: adapter() });
+  const plain = new PrismaClient({ adapter: mariaDbAdapter(url) });
   try {
     const enqueuing = plain.$transaction((tx) => withPrisma.enqueue(tx, "orders", 1), LIMITS);
     await assert.rejects(enqueuing, /withProcedures/);
@@ -335,4 +284,20 @@ testSlowHandlers("MySQL", libraries, {
   sleep,
   sleepers: async () => (await admin.query(running, [own, sleep]))[0].length,
   effects,
+});
+testTypeOrm("MySQL", libraries.TypeORM);
+testScenarios("MySQL", {
+  url,
+  rows,
+  // No variable shows the level of one transaction.
+  async level(read) {
+    const slot = "select n as value from slot where id = 1";
+    const before = await read(slot);
+    if ((await rows(`${slot} for update skip locked`)).length === 0) return "serializable";
+    await rows("update slot set n = n + 1 where id = 1");
+    return before === (await read(slot)) ? "repeatable read" : "read committed";
+  },
+  byDefault: "repeatable read",
+  settings: "select concat(@@autocommit, @@sql_mode, @@innodb_lock_wait_timeout) as value",
+  conflict: "call conflict()",
 });

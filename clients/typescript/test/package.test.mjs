@@ -14,7 +14,16 @@ const STRUCTURED = "application/cloudevents+json";
 
 it("ESM and CommonJS share one copy, which loads no driver or broker client", () => {
   assert.equal(require("commitsend").PermanentError, PermanentError);
-  for (const name of ["pg", "mysql2", "prisma", "knex"])
+  for (const name of [
+    "pg",
+    "mysql2",
+    "prisma",
+    "knex",
+    "kysely",
+    "postgres",
+    "sequelize",
+    "typeorm",
+  ])
     assert.ok(require(`commitsend/${name}`).enqueue);
   assert.ok(require("commitsend/kafka").kafka("inbox:", { topics: [] }));
   assert.ok(require("commitsend/rabbitmq").rabbitmq("inbox:billing"));

@@ -19,7 +19,7 @@ function latch(count = 1) {
 
 /** `sleep` is a statement that takes an hour, and `sleepers()` counts the sessions that run it. */
 export function testSlowHandlers(server, libraries, { sleep, sleepers, effects }) {
-  for (const [library, { database, run }] of Object.entries(libraries)) {
+  for (const [library, { database, run, hidesPool }] of Object.entries(libraries)) {
     describe(`slow handlers on ${server} with ${library}`, { timeout: 300_000 }, () => {
       it("run without a transaction, more at once than the pool has connections", async () => {
         const [keys, ids] = [[..."abcdefghijkl"], []];
@@ -41,8 +41,7 @@ export function testSlowHandlers(server, libraries, { sleep, sleepers, effects }
         }
       });
 
-      // Prisma lends no single connections.
-      if (library !== "Prisma") {
+      if (!hidesPool) {
         it("cannot take the connection that fetches and renews leases", async () => {
           const [full, last] = [latch(POOL_SIZE - 1), latch()];
           const holding = [];
@@ -79,7 +78,7 @@ export function testSlowHandlers(server, libraries, { sleep, sleepers, effects }
         while ((await sleepers()) > 0) await setImmediate(null, { signal: test.signal });
         assert.match(signals[0].reason.message, /shutdown timed out/);
         assert.doesNotMatch(consumer.log.join(), /dead-lettered/);
-        assert.equal(/pool has a size of 10/.test(consumer.log[0]), library !== "Prisma");
+        assert.equal(/pool has a size of 10/.test(consumer.log[0]), !hidesPool);
       });
     });
   }

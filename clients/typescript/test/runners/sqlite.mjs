@@ -3,13 +3,18 @@ import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { test } from "node:test";
 import { PrismaLibSql } from "@prisma/adapter-libsql";
+import Sqlite from "better-sqlite3";
 import { applyOnce } from "commitsend";
 import * as withDrizzle from "commitsend/drizzle";
 import * as withKnex from "commitsend/knex";
+import * as withKysely from "commitsend/kysely";
 import * as withPrisma from "commitsend/prisma";
 import { FakeOutbox } from "commitsend/testing";
+import * as withTypeOrm from "commitsend/typeorm";
 import { drizzle } from "drizzle-orm/libsql";
 import knex from "knex";
+import { Kysely, SqliteDialect } from "kysely";
+import { DataSource } from "typeorm";
 import { PrismaClient } from "./prisma/index.js";
 
 const HINT = /^SetupError: the outbox needs PostgreSQL or MySQL, not SQLite. Hint: .*FakeOutbox/;
@@ -62,4 +67,21 @@ test("Prisma", async (t) => {
 test("Drizzle", async () => {
   const db = drizzle("file:drizzle.db");
   await usesTheFake(withDrizzle, db, (work) => db.transaction(work));
+});
+
+test("Kysely", async () => {
+  const db = new Kysely({ dialect: new SqliteDialect({ database: new Sqlite("kysely.db") }) });
+  await usesTheFake(withKysely, db, withKysely.database(db).transaction);
+});
+
+test("TypeORM", async (t) => {
+  const options = { type: "better-sqlite3", driver: Sqlite, database: "typeorm.db" };
+  const db = await withTypeOrm.joinTransactions(new DataSource(options)).initialize();
+  t.after(() => db.destroy());
+  await usesTheFake(
+    withTypeOrm,
+    db,
+    (work) => db.transaction(work),
+    (_, text) => db.query(text),
+  );
 });

@@ -9,11 +9,17 @@ import {
   type TransactionOf,
 } from "commitsend";
 import * as withDrizzle from "commitsend/drizzle";
+import * as withKysely from "commitsend/kysely";
 import { database, migrate } from "commitsend/pg";
+import * as withPostgres from "commitsend/postgres";
+import * as withSequelize from "commitsend/sequelize";
 import { FakeOutbox, runHandler, TestOutbox } from "commitsend/testing";
 import { drizzle } from "drizzle-orm/node-postgres";
 import type { Knex } from "knex";
+import type { Kysely } from "kysely";
 import type { Pool, PoolClient } from "pg";
+import type { Sql } from "postgres";
+import type { Sequelize } from "sequelize";
 import * as v from "valibot";
 import { z } from "zod";
 import { billing } from "./manual.mjs";
@@ -21,7 +27,8 @@ import { billing } from "./manual.mjs";
 declare const pool: Pool, client: PoolClient, trx: Knex.Transaction, source: Source;
 declare const released: ConsumerOptions<PoolClient>, handBuilt: Omit<Message, "type">;
 
-await migrate(pool);
+await Promise.all([pool].map(migrate));
+await migrate(pool, { version: 30 });
 await consume({ name: "a", database: database(pool), source, handler: billing });
 await consume({ name: "a", database: database(pool), source, handler: (m) => m.type.length });
 await consume(released);
@@ -67,3 +74,16 @@ FakeOutbox.current<PoolClient>()
 await consume({ ...common, transactional: false, handler: billing });
 // @ts-expect-error -- the handler needs a delivery
 await consume({ ...common, handler: charging });
+
+declare const kysely: Kysely<{ invoice: { id: number } }>, sql: Sql, sequelize: Sequelize;
+await withKysely.database(kysely).transaction(async (tx) => {
+  await withKysely.enqueue(tx, "t", await tx.selectFrom("invoice").select("id").execute());
+  // @ts-expect-error -- the transaction keeps the application's tables
+  tx.selectFrom("other");
+});
+await withPostgres
+  .database(sql)
+  .transaction(async (tx) => withPostgres.enqueue(tx, "t", await tx`select 1`));
+await TestOutbox.withRollback(withSequelize.database(sequelize), (_, transaction) =>
+  sequelize.query("", { transaction }),
+);
