@@ -114,6 +114,24 @@ pub trait Admin: Operate + CommitLedger {
         Ok(Vec::new())
     }
 
+    /// Returns the sessions that block the store's users, or none if that cannot be found out. It
+    /// waits for no lock, and needs no connection that a blocked call holds.
+    async fn blockers(&self) -> Vec<crate::Blocker> {
+        Vec::new()
+    }
+
+    /// Returns what relays have saved to notice a restored inbox, with each consumer's name.
+    #[doc(hidden)]
+    async fn landmarks(&self) -> Result<Vec<(String, String)>, StoreError> {
+        Ok(Vec::new())
+    }
+
+    /// Replaces one consumer's landmark. By default the store keeps none.
+    #[doc(hidden)]
+    async fn save_landmark(&self, _consumer: &str, _state: &str) -> Result<(), StoreError> {
+        Ok(())
+    }
+
     /// Returns where relays keep their unresolved alerts. `None`: this store keeps none.
     fn open_alerts(&self) -> Option<&dyn crate::OpenAlerts> {
         None

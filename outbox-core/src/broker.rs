@@ -10,8 +10,8 @@ use async_trait::async_trait;
 
 use crate::{Attempt, Failure, Pending, Response, Seq, Targets};
 pub use inbox::{
-    AppendError, AppendRecord, Appended, InboxAppender, append_reference, delivery_reference,
-    inbox_consumer,
+    AppendError, AppendRecord, Appended, InboxAppender, QUEUE_ERROR, append_reference,
+    delivery_reference, inbox_consumer,
 };
 pub use loss::{HeldRecords, Loss};
 
@@ -82,6 +82,10 @@ pub trait Broker: Send + Sync {
     async fn deliver(&self, batch: &Batch, _attempt: Attempt) -> Response {
         self.publish(batch).await.into()
     }
+
+    /// Reports that a relay has begun to lead a destination of this broker, which may stay idle. It
+    /// must not block. A wrapper must forward it.
+    fn announce(&self, _fence: &Fence) {}
 
     /// Returns the id of the broker log, if that is a directory on this machine. Its address names
     /// another log on a new disk, so a relay has the store [compare](crate::Admin::note_log) the id.

@@ -73,7 +73,7 @@ impl ConsumerHealth {
         }
         if self.near_exhaustion > 0 {
             problems.push(("exhausting", format!(
-                "will soon dead-letter {} after repeated failures. Hint: check its log output for \
+                "will soon dead-letter {} after repeated failures. Hint: `outbox failures` shows \
                  the handler's error. A handler that reports an outage as unavailable uses no \
                  attempts",
                 count(self.near_exhaustion, "message")
@@ -90,11 +90,14 @@ impl ConsumerHealth {
             ));
         }
         if self.blocked_keys > 0 {
-            problems.push(("blocked", format!(
-                "has {} blocked by a dead letter. Hint: run `outbox dead letters`, then redrive or \
-                 forget the letter",
-                count(self.blocked_keys, "key")
-            )));
+            problems.push((
+                "blocked",
+                format!(
+                    "has {} blocked by a dead letter. Hint: run `outbox failures`, then retry or \
+                 discard the message",
+                    count(self.blocked_keys, "key")
+                ),
+            ));
         }
         if self.lost > 0 {
             problems.push(("lost", format!(

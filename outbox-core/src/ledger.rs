@@ -42,6 +42,14 @@ pub trait CommitLedger: Send + Sync {
         Ok(Vec::new())
     }
 
+    /// Returns the last change of the broker of `destination`, if one is recorded.
+    async fn broker_change(
+        &self,
+        _destination: &str,
+    ) -> Result<Option<crate::BrokerChange>, StoreError> {
+        Ok(None)
+    }
+
     /// Like [`crate::Admin::note_reconciled`], with the undecided messages. Returns `false` if this
     /// store cannot keep their number, and has stored nothing.
     async fn note_run(&self, destination: &str, run: &ReconciledRun) -> Result<bool, StoreError> {

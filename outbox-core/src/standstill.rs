@@ -48,7 +48,7 @@ fn retried(tally: &Tally) -> Option<Finding> {
         tally.get(Figure::Retrying).messages_are(),
         tally.destination
     );
-    let cure = "run `outbox dead list --state retrying` to see the errors. A denied, full or \
+    let cure = "run `outbox failures` to see the errors. A denied, full or \
          unavailable target needs a fix at the broker or receiver";
     (tally.retrying > 0).then(|| bad(Severity::Warning, "waiting", text, cure))
 }
@@ -111,9 +111,11 @@ pub fn standstill_finding_with(
         Some(bad(severity, "waiting", format!("{subject}: {why}"), cure))
     };
     if d.paused {
-        let cure = "run `outbox destination resume`, or remove `paused = true` from the \
-             destination's configuration";
-        return say(Severity::Warning, "it is paused", cure);
+        let cure = format!(
+            "run `outbox resume {name}`, or remove `paused = true` from the destination's \
+             configuration"
+        );
+        return say(Severity::Warning, "it is paused", &cure);
     }
     if !status.relays.iter().any(|relay| relay.alive) {
         return None;

@@ -8,11 +8,20 @@ use uuid::Uuid;
 
 use crate::{Fence, Headers, StoreError};
 
+/// Begins every error of an `inbox:` destination, for which a relay must blame no broker.
+#[doc(hidden)]
+pub const QUEUE_ERROR: &str = "cannot append to the queue of consumer";
+
 /// Appends to the queues of the consumers in one database.
 #[async_trait]
 pub trait InboxAppender: Send + Sync {
     /// Checks that this login could append for `consumer` now. Writes nothing.
     async fn check_queue(&self, consumer: &str) -> Result<(), AppendError>;
+
+    /// Like [`Admin::blockers`](crate::Admin::blockers), in this database.
+    async fn blockers(&self) -> Vec<crate::Blocker> {
+        Vec::new()
+    }
 
     /// Appends all of `records` in order, or none, in a transaction of its own. It skips those that
     /// are applied, dead-lettered or waiting. Without records, it only tests the fence and the room.

@@ -26,7 +26,7 @@ pub fn dead_finding(count: u64) -> Finding {
         _ => format!("{count} messages are dead"),
     };
     let bad = (count > 0).then(|| {
-        let cure = "run `outbox dead list`, then resend or discard them";
+        let cure = "run `outbox failures`, then retry or discard them";
         (Severity::Warning, cure.to_owned())
     });
     finding("dead", &text, bad)

@@ -1,7 +1,7 @@
 //! Declares destinations and their routes.
 
 use outbox_core::store_rules::{Declaration, check_destination};
-use outbox_core::{Destination, Seq, Start, StoreError, TopicPattern};
+use outbox_core::{BrokerChange, Destination, Seq, Start, StoreError, TopicPattern};
 use uuid::Uuid;
 
 use super::audit::AuditedTransaction;
@@ -161,11 +161,12 @@ async fn change(
     if plan.paused != paused {
         tx.note_pause(name, plan.paused).await?;
     }
+    let config = replacement(tx, name, &plan.config).await?;
     tx.run(sql!(
         "update outbox_destination \
             set config = {config}, paused = {paused}, control_version = control_version + 1 \
           where name = {name}",
-        config = json(&plan.config)?,
+        config,
         paused = plan.paused,
         name
     ))
@@ -203,6 +204,22 @@ pub(super) async fn open_routes(
     db.run_all(inserts.collect()).await
 }
 
-pub(super) fn json(destination: &Destination) -> Result<String, StoreError> {
+/// Returns the JSON that replaces the declaration of `name`.
+pub(super) async fn replacement(
+    db: &mut Db,
+    name: &str,
+    new: &Destination,
+) -> Result<String, StoreError> {
+    let query = sql!(
+        "select d.config, coalesce(p.cursor_seq, 0) from outbox_destination d \
+           left join outbox_progress p on p.destination = d.name where d.name = {name}",
+        name
+    );
+    let (stored, cursor): (String, Seq) = db.one(query).await?;
+    let json = BrokerChange::declaration(&stored, new, cursor);
+    Ok(json.map_err(|e| other(CONTEXT, e))?.to_string())
+}
+
+fn json(destination: &Destination) -> Result<String, StoreError> {
     serde_json::to_string(destination).map_err(|e| other(CONTEXT, e))
 }

@@ -4,12 +4,12 @@ use chrono::TimeDelta;
 use outbox_core::store_rules::{
     dead_finding, destinations_finding, finding, timers_finding, unknown_finding, unrouted_finding,
 };
-use outbox_core::{Finding, Severity, StoreError};
+use outbox_core::{Blocker, Finding, Severity, StoreError};
 
 use super::operate::served;
 use super::{protect, status, timers};
 use crate::connect::pool::Db;
-use crate::connect::replication;
+use crate::connect::{blockers, replication};
 use crate::enqueue::capture;
 use crate::error::{MIGRATE, failed, is_denied, missing_row};
 use crate::handle::MySqlStore;
@@ -63,6 +63,7 @@ pub(crate) async fn examine(store: &MySqlStore) -> Result<Vec<Finding>, StoreErr
         procedures = missing_grants(store).await?.unwrap_or(procedures);
     }
     findings.push(procedures);
+    findings.push(Blocker::finding(&blockers::read(store.pool()).await));
     findings.extend(capture::findings(store).await?);
     let mut db = store.read(CONTEXT).await?;
     findings.push(replication::failover_risk(&mut db, &variables, replicas).await?);
@@ -226,7 +227,8 @@ fn open_writers(head: &Head) -> Finding {
         "a transaction enqueued messages {} min ago, and no relay has seen it end",
         age.num_minutes()
     );
-    let cure = "start a relay if none runs. Otherwise find the transaction in \
+    let cure = "start a relay if none runs, and end a session that the check `locks` names. \
+         Otherwise find the transaction in \
          information_schema.innodb_trx or with XA RECOVER, and end it. It delays only its own messages";
     finding(
         "open_writers",

@@ -2,7 +2,9 @@
 
 use async_trait::async_trait;
 use chrono::{DateTime, Utc};
-use outbox_core::{CommitLedger, Committed, Extent, Fate, ReconciledRun, Seq, StoreError};
+use outbox_core::{
+    BrokerChange, CommitLedger, Committed, Extent, Fate, ReconciledRun, Seq, StoreError,
+};
 use sqlx::mysql::MySqlRow;
 
 use super::audit::AuditedTransaction;
@@ -124,6 +126,15 @@ impl CommitLedger for MySqlStore {
             );
         }
         Ok(all)
+    }
+
+    async fn broker_change(&self, destination: &str) -> Result<Option<BrokerChange>, StoreError> {
+        let query = sql!(
+            "select config from outbox_destination where name = {destination}",
+            destination
+        );
+        let config: Option<String> = self.db(CONTEXT).await?.optional(query).await?;
+        Ok(config.as_deref().and_then(BrokerChange::of))
     }
 
     async fn not_due(&self, from: Seq, to: Seq) -> Result<Vec<Seq>, StoreError> {

@@ -100,6 +100,7 @@ impl Operate for MySqlStore {
             .await?;
         let mut declared = config(&json)?;
         declared.name = new.to_owned();
+        let config = declare::replacement(&mut tx, old, &declared).await?;
         // The foreign keys carry the name to every other table.
         tx.run(sql!(
             "update outbox_destination \
@@ -109,7 +110,7 @@ impl Operate for MySqlStore {
              update outbox_former_name set renamed_to = if(name = {old}, {new}, null) \
               where name in ({old}, {new})",
             new,
-            config = declare::json(&declared)?,
+            config,
             old,
             epoch
         ))

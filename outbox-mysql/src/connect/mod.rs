@@ -1,5 +1,6 @@
 //! Opens connections: the URL, rotated passwords, and the session's settings.
 
+pub(crate) mod blockers;
 mod dialect;
 pub(crate) mod location;
 pub(crate) mod pool;

@@ -11,8 +11,8 @@ use uuid::Uuid;
 
 use super::migrate;
 use crate::admin::{
-    adopt, audit, declare, disk, doctor, edit, import, ledger, logs, messages, payload_limit,
-    protect, request, status,
+    adopt, audit, declare, disk, doctor, edit, import, landmarks, ledger, logs, messages,
+    payload_limit, protect, request, status,
 };
 use crate::handle::MySqlStore;
 use crate::read::{report, visit};
@@ -93,6 +93,18 @@ impl Admin for MySqlStore {
 
     async fn doctor(&self) -> Result<Vec<Finding>, StoreError> {
         doctor::examine(self).await
+    }
+
+    async fn blockers(&self) -> Vec<outbox_core::Blocker> {
+        crate::connect::blockers::read(self.pool()).await
+    }
+
+    async fn landmarks(&self) -> Result<Vec<(String, String)>, StoreError> {
+        landmarks::read(self).await
+    }
+
+    async fn save_landmark(&self, consumer: &str, state: &str) -> Result<(), StoreError> {
+        landmarks::save(self, consumer, state).await
     }
 
     async fn import(

@@ -2,14 +2,14 @@
 
 use chrono::{DateTime, Utc};
 use outbox_core::store_rules::{Declaration, check_destination};
-use outbox_core::{Destination, Seq, Start, StoreError, TopicPattern};
+use outbox_core::{BrokerChange, Destination, Seq, Start, StoreError, TopicPattern};
 use outbox_migrations::in_schema;
 use sqlx::postgres::PgRow;
 use sqlx::types::Json;
 use sqlx::{AssertSqlSafe, PgConnection, Row};
 
 use super::messages;
-use crate::error::OrStoreError;
+use crate::error::{OrStoreError, corrupt};
 use crate::schema::admin_db::AdminDb;
 use crate::schema::recovery::{self, Search};
 use crate::sql::{
@@ -134,9 +134,18 @@ async fn declare_one(
     for pattern in &plan.open {
         open(db, tx, destination, pattern, last_seq + 1).await?;
     }
+    let progress = db.query(ADMIN_LEFT_PROGRESS).bind(&destination.name);
+    let progress = progress.fetch_optional(&mut *tx).await.or_store(CONTEXT)?;
+    let cursor = progress
+        .map_or(Ok(0), |row| row.try_get(1))
+        .or_store(CONTEXT)?;
+    let config =
+        BrokerChange::declaration(known.try_get(3).or_store(CONTEXT)?, &plan.config, cursor);
     db.query(ADMIN_DESTINATION_UPDATE)
         .bind(&destination.name)
-        .bind(Json(&plan.config))
+        .bind(Json(
+            config.map_err(|error| corrupt(CONTEXT, error.to_string()))?,
+        ))
         .bind(plan.paused)
         .execute(tx)
         .await

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use chrono::{DateTime, Utc};
-use outbox_core::{CommitLedger, Committed, Extent, Fate, ReconciledRun, Seq, StoreError};
+use outbox_core::{
+    BrokerChange, CommitLedger, Committed, Extent, Fate, ReconciledRun, Seq, StoreError,
+};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
@@ -16,7 +18,9 @@ use crate::error::{OrStoreError, corrupt};
 use crate::handle::PostgresStore;
 use crate::schema::admin_db::AdminDb;
 use crate::schema::role::{NeedsRole, READER, RELAY};
-use crate::sql::{ADMIN_COMMITTED, ADMIN_EXTENT, ADMIN_NOT_DUE, ADMIN_RECONCILED};
+use crate::sql::{
+    ADMIN_COMMITTED, ADMIN_DESTINATION, ADMIN_EXTENT, ADMIN_NOT_DUE, ADMIN_RECONCILED,
+};
 
 const CONTEXT: &str = "read committed messages";
 
@@ -45,6 +49,19 @@ impl CommitLedger for PostgresStore {
         self.until_failover(committed(&db, destination, (from, to), sent_by, limit))
             .await
             .needs_role(READER, self.pool())
+    }
+
+    async fn broker_change(&self, destination: &str) -> Result<Option<BrokerChange>, StoreError> {
+        let db = self.admin_db();
+        let rows = db
+            .fetch(db.query(ADMIN_DESTINATION).bind(destination), CONTEXT)
+            .await;
+        let row = rows.needs_role(READER, self.pool())?.pop();
+        let config: Option<String> = row
+            .map(|row| row.try_get(3))
+            .transpose()
+            .or_store(CONTEXT)?;
+        Ok(config.as_deref().and_then(BrokerChange::of))
     }
 
     async fn not_due(&self, from: Seq, to: Seq) -> Result<Vec<Seq>, StoreError> {

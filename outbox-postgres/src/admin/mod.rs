@@ -21,6 +21,7 @@ pub(crate) mod edit;
 mod erase;
 pub(crate) mod import;
 mod inspect;
+pub(crate) mod landmarks;
 pub(crate) mod ledger;
 pub(crate) mod logs;
 pub(crate) mod maintain;

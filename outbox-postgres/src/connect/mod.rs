@@ -3,8 +3,10 @@
 //! - [`pool`]: the bounded pool, which follows the primary. [`pooler`] detects PgBouncer.
 //! - [`settings`]: the user's settings. [`server_settings`]: those that each transaction runs with.
 //! - [`wake_up`]: `LISTEN` and `NOTIFY`. [`lock_wait`]: short, repeated waits for a table lock.
+//! - [`blockers`]: the sessions whose locks others wait for.
 //! - [`charset`], [`wal`], [`standbys`]: the server's encoding, WAL functions and replication.
 
+pub(crate) mod blockers;
 pub(crate) mod charset;
 pub(crate) mod lock_wait;
 pub(crate) mod pool;

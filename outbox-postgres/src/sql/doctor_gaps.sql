@@ -7,10 +7,11 @@ with locks as materialized (
       from pg_locks where granted)
 select coalesce(sum((select count(*) from unnest(p.gaps))), 0)::int8,
        coalesce(extract(epoch from clock_timestamp() - min(p.gaps_since)), 0)::float8,
-       coalesce(min(lower(p.gaps)), 0), max(w.names)
+       coalesce(min(lower(p.gaps)), 0), max(w.names), bool_or(w.is_blocked) is true
   from {schema}.progress p
  cross join lateral (
-       select string_agg(distinct coalesce('pid ' || m.pid, 'a prepared transaction'), ', ') as names
+       select string_agg(distinct coalesce('pid ' || m.pid, 'a prepared transaction'), ', ') as names,
+              bool_or(m.pid in (select pid from pg_locks where not granted)) as is_blocked
          from locks m
          join locks x on x.holder = m.holder and x.locktype = 'transactionid' and x.mode = 'ExclusiveLock'
         where m.relation = '{schema_in_text}.message'::regclass and m.mode = 'RowExclusiveLock'

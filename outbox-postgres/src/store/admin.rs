@@ -11,8 +11,8 @@ use uuid::Uuid;
 
 use super::migrate;
 use crate::admin::{
-    adopt, audit, declare, disk, doctor, edit, import, ledger, logs, messages, protect, request,
-    status,
+    adopt, audit, declare, disk, doctor, edit, import, landmarks, ledger, logs, messages, protect,
+    request, status,
 };
 use crate::enqueue::payload_limit;
 use crate::handle::PostgresStore;
@@ -114,6 +114,18 @@ impl Admin for PostgresStore {
         doctor::doctor(&self.admin_db())
             .await
             .needs_role(READER, self.pool())
+    }
+
+    async fn blockers(&self) -> Vec<outbox_core::Blocker> {
+        self.pool().blockers(self.schema()).await
+    }
+
+    async fn landmarks(&self) -> Result<Vec<(String, String)>, StoreError> {
+        landmarks::read(&self.admin_db()).await
+    }
+
+    async fn save_landmark(&self, consumer: &str, state: &str) -> Result<(), StoreError> {
+        landmarks::save(&self.admin_db(), consumer, state).await
     }
 
     async fn import(

@@ -1,7 +1,7 @@
 //! Destinations and their routes, as declared.
 
 use outbox_core::store_rules::{Declaration, check_destination};
-use outbox_core::{Destination, Seq, Start, StoreError};
+use outbox_core::{BrokerChange, Destination, Seq, Start, StoreError};
 use sqlx::SqliteConnection;
 
 use super::audit;
@@ -39,6 +39,9 @@ const ORPHANED_CURSOR: &str = "SELECT cursor FROM outbox_progress WHERE destinat
 /// Unrouted messages are counted from the first destination's start.
 const START_COUNTING: &str = "UPDATE outbox_store SET unrouted_through = max(unrouted_through, ?) \
      WHERE (SELECT count(*) FROM outbox_destination) = 1";
+
+pub(super) const STORED: &str = "SELECT d.config, coalesce(p.cursor, 0) FROM outbox_destination d \
+     LEFT JOIN outbox_progress p ON p.destination = d.name WHERE d.name = ?";
 
 const CHANGE: &str = "UPDATE outbox_destination SET config = ?2, paused = ?3, \
      control_version = control_version + 1 WHERE name = ?1";
@@ -197,9 +200,14 @@ async fn change(
     if plan.paused != paused {
         audit::note_pause(tx, &declared.name, plan.paused).await?;
     }
+    let stored = sqlx::query_as(STORED)
+        .bind(&declared.name)
+        .fetch_one(&mut *tx);
+    let (stored, cursor): (String, Seq) = stored.await.map_err(|e| failed(CONTEXT, e))?;
+    let config = BrokerChange::declaration(&stored, &plan.config, cursor);
     let change = sqlx::query(CHANGE)
         .bind(declared.name.clone())
-        .bind(json(&plan.config)?)
+        .bind(config.map_err(|e| other(CONTEXT, e))?.to_string())
         .bind(plan.paused);
     change
         .execute(&mut *tx)

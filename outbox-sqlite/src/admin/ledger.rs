@@ -3,7 +3,9 @@
 use async_trait::async_trait;
 use chrono::{DateTime, Utc};
 use outbox_core::store_rules::Interner;
-use outbox_core::{CommitLedger, Committed, Extent, Fate, Inspect, ReconciledRun, Seq, StoreError};
+use outbox_core::{
+    BrokerChange, CommitLedger, Committed, Extent, Fate, Inspect, ReconciledRun, Seq, StoreError,
+};
 use sqlx::sqlite::SqliteRow;
 use sqlx::{AssertSqlSafe, SqliteConnection};
 
@@ -106,6 +108,16 @@ impl CommitLedger for SqliteStore {
         let mut topics = Interner::default();
         let rows = rows.map_err(|e| failed(CONTEXT, e))?;
         rows.iter().map(|row| committed(row, &mut topics)).collect()
+    }
+
+    async fn broker_change(&self, destination: &str) -> Result<Option<BrokerChange>, StoreError> {
+        let mut tx = self.read().await?;
+        let config = sqlx::query_scalar(super::declare::STORED).bind(destination);
+        let config: Option<String> = config
+            .fetch_optional(&mut *tx)
+            .await
+            .map_err(|e| failed(CONTEXT, e))?;
+        Ok(config.as_deref().and_then(BrokerChange::of))
     }
 
     async fn not_due(&self, from: Seq, to: Seq) -> Result<Vec<Seq>, StoreError> {

@@ -172,7 +172,12 @@ pub(super) async fn gaps(db: &AdminDb<'_>, tx: &mut PgConnection) -> Result<Find
             duration(seconds),
             holders.as_deref().unwrap_or("none"),
         ),
-        "end the oldest of these transactions",
+        match row.try_get(4).or_store(CONTEXT)? {
+            true => {
+                "some of them only wait for a lock, so end the session that the check `locks` names"
+            }
+            false => "end the oldest of these transactions",
+        },
     ))
 }
 
@@ -204,7 +209,7 @@ pub(super) async fn keys(db: &AdminDb<'_>, tx: &mut PgConnection) -> Result<Find
             duration(seconds),
             first.unwrap_or_default(),
         ),
-        "run `outbox dead list`, then `outbox dead resend`, `discard` or `unblock`",
+        "run `outbox failures`, then `outbox retry`, `outbox discard` or `outbox dead unblock`",
     ))
 }
 

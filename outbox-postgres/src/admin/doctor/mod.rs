@@ -1,7 +1,7 @@
 //! Checks the server and the store for known problems.
 //!
 //! Each check has a stable name and returns at least one finding. An `Ok` finding shows what was
-//! checked, and any other has a hint that can be pasted. `docs/operations/doctor.md` lists the
+//! checked, and any other has a hint that can be pasted. `docs/operations/monitoring.md` lists the
 //! checks, and a test keeps that list complete.
 //!
 //! Some views hide other users' sessions from a login without `pg_read_all_stats`. A check may then
@@ -18,9 +18,11 @@ mod tampering;
 mod unsent;
 
 use outbox_core::store_rules::timers_finding;
-use outbox_core::{Finding, Severity, StoreError};
+use outbox_core::{Blocker, Finding, Severity, StoreError};
 
 use super::status;
+use crate::connect::blockers;
+use crate::error::OrStoreError;
 use crate::schema::admin_db::AdminDb;
 use crate::schema::role::{NeedsRole, READER};
 use crate::schema::version;
@@ -57,6 +59,8 @@ pub(crate) async fn doctor(db: &AdminDb<'_>) -> Result<Vec<Finding>, StoreError>
     findings.extend(message_table::partitions(db, &mut tx).await?);
     findings.extend(unsent::unsent(db, &mut tx).await?);
     findings.push(message_table::default_partition(db, &mut tx).await?);
+    let blockers = blockers::read(&mut tx, db.schema).await;
+    findings.push(Blocker::finding(&blockers.or_store("examine the locks")?));
     findings.push(data::horizon(db, &mut tx).await?);
     findings.push(data::dead_tuples(db, &mut tx).await?);
     findings.push(data::gaps(db, &mut tx).await?);

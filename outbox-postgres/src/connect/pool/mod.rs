@@ -7,6 +7,7 @@
 //! sqlx's pool does not fit: it pings on every release, which doubles the cost of an idle poll,
 //! opens connections without the [`Connector`], and frees a slot while the backend still runs.
 
+mod blockers;
 mod check;
 mod close;
 mod loan;

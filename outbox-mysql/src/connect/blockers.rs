@@ -1,0 +1,171 @@
+//! Finds the sessions whose locks block the users of a database.
+//!
+//! Any login sees that its own sessions wait for a table. The holders are in `performance_schema`,
+//! and row locks also need `PROCESS`. A view that this server or login lacks counts as empty.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use outbox_core::Blocker;
+
+use super::pool::{Db, Lane, Pool};
+use crate::sql::{Sql, sql};
+
+/// Each slow statement's session and seconds, whether it waits for a table, and whether it is a read
+/// of the outbox's tables by this login.
+const SLOW: Sql = Sql::fixed(
+    "select id, time, coalesce(state regexp '^Waiting for .*(lock|table flush)$', 0), \
+            user = substring_index(user(), '@', 1) and instr(info, 'outbox_') > 0 \
+            and info not regexp '^(insert|update|delete|replace|alter|lock)' \
+       from information_schema.processlist \
+      where db = database() and time >= 1 and info is not null order by time desc limit 1000",
+);
+
+/// The waiter, the holder and the table of: metadata locks, MySQL's row locks, and MariaDB's. A
+/// reader blocks others only while a session such as an `ALTER TABLE` waits for it.
+const WAITS: [Sql; 3] = [
+    Sql::fixed(
+        "select distinct wt.processlist_id, ht.processlist_id, w.object_name \
+           from (select *, max(lock_type in ('EXCLUSIVE', 'SHARED_NO_READ_WRITE')) \
+                           over (partition by object_schema, object_name) as is_exclusive \
+                   from performance_schema.metadata_locks where lock_status = 'PENDING') w \
+           join performance_schema.metadata_locks h on h.object_type = w.object_type \
+            and h.object_schema <=> w.object_schema and h.object_name <=> w.object_name \
+           join performance_schema.threads wt on wt.thread_id = w.owner_thread_id \
+           join performance_schema.threads ht on ht.thread_id = h.owner_thread_id \
+          where h.lock_status = 'GRANTED' and ht.processlist_id <> wt.processlist_id \
+            and (h.lock_type <> 'SHARED_READ' or w.is_exclusive) limit 10000",
+    ),
+    Sql::fixed(
+        "select distinct w.trx_mysql_thread_id, h.trx_mysql_thread_id, null \
+           from performance_schema.data_lock_waits l \
+           join information_schema.innodb_trx w on w.trx_id = l.requesting_engine_transaction_id \
+           join information_schema.innodb_trx h on h.trx_id = l.blocking_engine_transaction_id \
+          limit 10000",
+    ),
+    Sql::fixed(
+        "select distinct w.trx_mysql_thread_id, h.trx_mysql_thread_id, null \
+           from information_schema.innodb_lock_waits l \
+           join information_schema.innodb_trx w on w.trx_id = l.requesting_trx_id \
+           join information_schema.innodb_trx h on h.trx_id = l.blocking_trx_id limit 10000",
+    ),
+];
+
+/// While this runs, the pool cannot notice a silent server.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Blockers that are described, with one statement each.
+const BLOCKERS_MAX: usize = 20;
+
+/// For each waiting session, the sessions that it waits for, and for which table.
+type Waits = BTreeMap<u64, (Vec<u64>, Option<String>)>;
+
+/// Uses the watch's connection. The caller's own call reports an unavailable server.
+pub(crate) async fn read(pool: &Arc<Pool>) -> Vec<Blocker> {
+    tokio::time::timeout(TIMEOUT, find(pool))
+        .await
+        .unwrap_or_default()
+}
+
+async fn find(pool: &Arc<Pool>) -> Vec<Blocker> {
+    let Ok(db) = pool.get(Lane::Watch, "examine the locks").await else {
+        return Vec::new();
+    };
+    let mut db = db.outliving_errors();
+    let slow: Vec<(u64, f64, bool, bool)> = db.all(SLOW).await.unwrap_or_default();
+    if slow.is_empty() {
+        return Vec::new();
+    }
+    let waits = waits(&mut db).await;
+    let mut found = BTreeMap::<Option<u64>, Blocker>::new();
+    for (id, seconds, is_for_table, is_read) in slow {
+        let mut holders: Vec<_> = roots(id, &waits).into_iter().map(Some).collect();
+        if holders.is_empty() && is_for_table {
+            holders.push(None);
+        }
+        for holder in holders {
+            let blocker = found.entry(holder).or_default();
+            blocker.waited_seconds = blocker.waited_seconds.max(seconds);
+            blocker.blocks_reads |= is_for_table && is_read;
+            blocker.table = blocker.table.take().or_else(|| waits.get(&id)?.1.clone());
+        }
+    }
+    let mut all = Vec::new();
+    // An unknown holder comes last.
+    for (holder, mut blocker) in found.into_iter().rev().take(BLOCKERS_MAX) {
+        describe(&mut db, holder, &mut blocker).await;
+        all.push(blocker);
+    }
+    all
+}
+
+async fn waits(db: &mut Db) -> Waits {
+    let mut waits = Waits::new();
+    for query in WAITS {
+        let rows: Vec<(u64, u64, Option<String>)> = db.all(query).await.unwrap_or_default();
+        for (waiter, holder, table) in rows {
+            waits
+                .entry(waiter)
+                .or_insert((Vec::new(), table))
+                .0
+                .push(holder);
+        }
+    }
+    waits
+}
+
+/// Returns the sessions that `waiter` waits for, directly or not, and that wait for nothing.
+fn roots(waiter: u64, waits: &Waits) -> BTreeSet<u64> {
+    let (mut reached, mut next) = (BTreeSet::new(), vec![waiter]);
+    while let Some(id) = next.pop() {
+        let holders = waits.get(&id).into_iter().flat_map(|(holders, _)| holders);
+        next.extend(holders.filter(|holder| reached.insert(**holder)));
+    }
+    reached.retain(|id| !waits.contains_key(id));
+    reached
+}
+
+async fn describe(db: &mut Db, holder: Option<u64>, blocker: &mut Blocker) {
+    (blocker.session, blocker.hint) = match holder {
+        None => {
+            blocker.details = suspects(db, blocker.waited_seconds as u64).await;
+            (
+            "a session that this login cannot identify".to_owned(),
+            "find it with SHOW PROCESSLIST. To have it named, enable performance_schema with the \
+                 instrument wait/lock/metadata/sql/mdl, and use a login that may read it"
+                .to_owned(),
+        )
+        }
+        Some(0) => (
+            "a prepared transaction".to_owned(),
+            "find it with XA RECOVER, and commit it or roll it back".to_owned(),
+        ),
+        Some(id) => {
+            let details = sql!(
+                "select concat('user ', user, ', ', if(command = 'Sleep', 'idle', 'active'), \
+                               ' for ', time, ' s') \
+                   from information_schema.processlist where id = {id}",
+                id
+            );
+            blocker.details = db.one(details).await.unwrap_or_default();
+            let hint = format!("let that session finish, or end it with `kill {id}`");
+            (format!("session {id}"), hint)
+        }
+    };
+}
+
+/// Lists the sessions that wait for no lock, and have been idle or busy since before the wait.
+async fn suspects(db: &mut Db, waited: u64) -> String {
+    let query = sql!(
+        "select id from information_schema.processlist \
+          where db = database() and time >= {waited} and coalesce(state, '') not like 'Waiting for %' \
+          order by time desc limit 10",
+        waited
+    );
+    let ids: Vec<String> = db.all(query).await.unwrap_or_default();
+    match ids.is_empty() {
+        true => String::new(),
+        false => format!("possibly {}", ids.join(" or ")),
+    }
+}
