@@ -9,7 +9,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use chrono::{DateTime, TimeDelta, Utc};
-use outbox_core::{CommitLedger, Committed, Extent, Fate, Inspect, Seq, TopicPattern};
+use outbox_core::{
+    BrokerChange, CommitLedger, Committed, Extent, Fate, Inspect, Seq, TopicPattern,
+};
 
 use crate::compare::compare;
 use crate::error::ReconcileError;
@@ -63,6 +65,8 @@ pub struct Reconciliation {
     unread: Vec<(Seq, Seq)>,
     /// With this store's number among them.
     shared_ids: Option<(SharedIds, u32)>,
+    /// The destination's last change of broker, unless that was before the window.
+    change: Option<BrokerChange>,
 }
 
 /// A topic of the outbox.
@@ -72,7 +76,7 @@ struct Topic {
     number: u32,
     /// Some of its messages are compared.
     is_compared: bool,
-    /// The broker has acknowledged one of those.
+    /// The present broker has acknowledged one of those.
     is_sent: bool,
 }
 
@@ -108,6 +112,8 @@ impl Reconciliation {
         let extent = outbox.extent(since - MARGIN, until).await?;
         let mut this = Self::new(plan, since, &extent)?;
         this.shared_ids = shared.map(|(ids, store)| (ids.clone(), ids.add_store(store)));
+        let change = outbox.broker_change(&this.plan.destination).await?;
+        this.change = change.filter(|change| change.at >= this.since - MARGIN);
         let (mut from, all) = (extent.from, extent.to - extent.from + 1);
         let mut gaps = Gaps::new(this.since..this.until, &extent);
         loop {
@@ -193,6 +199,7 @@ impl Reconciliation {
             },
             unread: vec![(Seq::MIN, extent.from - 1)],
             shared_ids: None,
+            change: None,
         })
     }
 
@@ -248,7 +255,8 @@ impl Reconciliation {
                 *count += 1;
                 topic.is_compared = true;
                 if matches!(message.fate, Fate::Sent | Fate::SentLately) {
-                    topic.is_sent = true;
+                    let change = self.change.as_ref();
+                    topic.is_sent |= change.is_none_or(|c| message.seq > c.elsewhere_through);
                     if let Some((ids, store)) = &self.shared_ids {
                         ids.push(*store, message.id)?;
                     }

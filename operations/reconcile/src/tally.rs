@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use chrono::{DateTime, SecondsFormat, Utc};
-use outbox_core::Fate;
+use outbox_core::{BrokerChange, Fate};
 use uuid::Uuid;
 
 use crate::compare::{Findings, Seen};
@@ -56,6 +56,10 @@ pub(crate) struct Side {
     pub start: Start,
     /// Why messages can be undecided.
     pub notes: Vec<String>,
+    /// When it became the destination's broker.
+    pub change: Option<BrokerChange>,
+    /// The absent messages that went to an earlier broker.
+    pub elsewhere: u64,
 }
 
 impl Side {
@@ -93,7 +97,29 @@ impl Side {
                 "{count} message(s) expired before {name} applied them, and are not missing"
             ));
         }
+        notes.extend(self.change_note());
         notes
+    }
+
+    fn change_note(&self) -> Option<String> {
+        let BrokerChange { from, at, .. } = self.change.as_ref()?;
+        let (name, at) = (
+            &self.report.name,
+            at.to_rfc3339_opts(SecondsFormat::Millis, true),
+        );
+        let effect = match (self.elsewhere, self.report.missing + self.report.unknown) {
+            (0, 0) => return None,
+            (0, _) => {
+                format!("Absent messages may have gone there, and --since {at} leaves them out")
+            }
+            (count, _) => format!(
+                "{count} earlier message(s) were not sent to {name}, and are not missing in it. \
+                 --inbox URL checks that consumers applied them"
+            ),
+        };
+        Some(format!(
+            "the destination's broker was {from} until {at}. {effect}"
+        ))
     }
 }
 
@@ -290,7 +316,15 @@ impl Findings for Tally {
 
     fn absent(&mut self, ledger: usize, message: &CommittedRow) -> io::Result<()> {
         let recheck = RecheckRow::new(ledger, *message);
-        let side = &self.sides[ledger];
+        let side = &mut self.sides[ledger];
+        if side
+            .change
+            .as_ref()
+            .is_some_and(|change| message.seq <= change.elsewhere_through)
+        {
+            side.elsewhere += u64::from(matches!(message.fate, Fate::Sent | Fate::SentLately));
+            return Ok(());
+        }
         if message.fate != Fate::Elsewhere && side.has_skipped(message.id)
             || message.fate == Fate::Sent && side.has_queue
         {

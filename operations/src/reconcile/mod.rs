@@ -68,12 +68,14 @@ pub async fn compare(
     mut ledgers: Ledgers<'_>,
     progress: OnProgress<'_>,
 ) -> Result<Outcome, Error> {
+    let mut queue = None;
     if let Some(brokers) = ledgers.broker
         && let Some((inbox, consumer)) = brokers.inbox(&plan.destination).await?
     {
         let own = Applied::new(inbox, consumer);
         let mut named = ledgers.consumers.iter().chain(&ledgers.own_consumers);
         if named.all(|one| one.name() != own.name()) {
+            queue = Some(own.name());
             match ledgers.owns_queue {
                 true => ledgers.own_consumers.insert(0, own),
                 false => ledgers.consumers.insert(0, own),
@@ -112,6 +114,9 @@ pub async fn compare(
         comparison
             .read_inbox(&name, is_shared, Box::new(inbox), of_ledger)
             .await?;
+        if queue == Some(name) {
+            comparison.mark_as_broker();
+        }
     }
     for (name, mut ledger) in ledgers.others {
         match ledgers.shared_ids.is_some() {

@@ -161,7 +161,7 @@ impl Found<'_> {
             ),
             (
                 self.report.outbox.dead,
-                "`outbox dead groups` shows why messages were not sent",
+                "`outbox failures` shows why messages were not sent",
             ),
             (
                 self.sum(|ledger| ledger.dead),

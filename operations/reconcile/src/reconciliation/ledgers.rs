@@ -143,6 +143,15 @@ impl Reconciliation {
         Ok(())
     }
 
+    /// Declares that the ledger that was read last is the destination's broker or queue. It need not
+    /// have what went to an earlier one.
+    #[doc(hidden)]
+    pub fn mark_as_broker(&mut self) {
+        if let Some(side) = self.tally.sides.last_mut() {
+            side.change.clone_from(&self.change);
+        }
+    }
+
     async fn read_records(
         &mut self,
         name: &str,
@@ -153,7 +162,9 @@ impl Reconciliation {
         loop {
             let rows = log.rows().await.map_err(|error| unreadable(name, error))?;
             if rows.is_empty() {
-                return self.add(name, true, log, sorter);
+                self.add(name, true, log, sorter)?;
+                self.mark_as_broker();
+                return Ok(());
             }
             read += rows.len() as u64;
             rows.into_iter().try_for_each(|row| sorter.push(row))?;
