@@ -2,27 +2,24 @@
 
 use std::collections::HashSet;
 use std::error::Error;
-use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use outbox_broker_kit::deadline;
 use outbox_core::{
-    Answer, AppendError, AppendRecord, Appended, Batch, Broker, Capabilities, CheckError, Class,
-    Failure, Fence, InboxAppender, KeyRef, Outcome, Stopped, Targets,
+    Answer, AppendError, AppendRecord, Appended, Batch, Broker, Capabilities, CheckError, Fence,
+    InboxAppender, KeyRef, Outcome, QUEUE_ERROR, Stopped, Targets,
 };
-use tokio::sync::OnceCell;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::InboxUrl;
+use super::queue::{Queue, TIMEOUT};
 use super::record::record;
 
 /// The bounds of one part. A full queue exceeds its limit by at most this many messages.
 const PART_MESSAGES: usize = 1_000;
 const PART_BYTES: usize = 1 << 20;
-/// A database that does not respond for this long is unavailable.
-const TIMEOUT: Duration = Duration::from_secs(10);
 /// The first and the longest pause between two polls of a full queue. A poll reads up to 10,000
 /// lanes, and a full queue lasts a fast consumer longer than either pause.
 const POLL_MIN: Duration = Duration::from_millis(125);
@@ -30,14 +27,10 @@ const POLL_MAX: Duration = Duration::from_millis(250);
 /// The shortest time between two log lines about a full queue.
 const LOG_INTERVAL: Duration = Duration::from_mins(10);
 
-type Queue = Arc<dyn InboxAppender>;
-type Opening = Pin<Box<dyn Future<Output = Result<Queue, Box<dyn Error + Send + Sync>>> + Send>>;
-
 /// Delivers to one consumer's queue.
 pub struct InboxBroker {
     url: InboxUrl,
-    open: Box<dyn Fn() -> Opening + Send + Sync>,
-    queue: OnceCell<Queue>,
+    queue: Arc<Queue>,
     logged_full_at: Mutex<Option<Instant>>,
 }
 
@@ -71,8 +64,10 @@ impl InboxBroker {
     {
         Self {
             url: url.clone(),
-            open: Box::new(move || Box::pin(open())),
-            queue: OnceCell::new(),
+            queue: Arc::new(Queue::new(
+                url.consumer.clone(),
+                Box::new(move || Box::pin(open())),
+            )),
             logged_full_at: Mutex::default(),
         }
     }
@@ -83,29 +78,15 @@ impl InboxBroker {
     /// # Errors
     /// If the database is unavailable, or has no queue.
     pub async fn check_installed(&self) -> Result<(), CheckError> {
-        match self.try_check().await {
+        match self.queue.check().await {
             Ok(()) | Err(AppendError::Denied(_)) => Ok(()),
             Err(error) => Err(CheckError::Unavailable(self.explained(&error))),
         }
     }
 
-    async fn try_check(&self) -> Result<(), AppendError> {
-        let check = async { self.queue().await?.check_queue(&self.url.consumer).await };
-        within(TIMEOUT, check).await
-    }
-
-    async fn queue(&self) -> Result<&Queue, AppendError> {
-        let queue = self.queue.get_or_try_init(|| (self.open)()).await;
-        queue.map_err(|error| AppendError::Unavailable(error.to_string()))
-    }
-
     async fn append(&self, fence: &Fence, records: &[AppendRecord]) -> Result<(), PartError> {
-        let append = async {
-            let queue = self.queue().await?;
-            queue.append(&self.url.consumer, fence, records).await
-        };
         let limit = deadline::for_bytes(TIMEOUT, records.iter().map(size).sum());
-        Err(match within(limit, append).await {
+        Err(match self.queue.append(fence, records, limit).await {
             Ok(Appended::All) => return Ok(()),
             Ok(Appended::Fenced { newer }) => PartError::Stopped(Stopped::Fenced { newer }),
             Ok(_) => PartError::Full,
@@ -178,7 +159,7 @@ impl InboxBroker {
             _ => "",
         };
         let consumer = &self.url.consumer;
-        format!("cannot append to the queue of consumer {consumer:?}: {error}{hint}")
+        format!("{QUEUE_ERROR} {consumer:?}: {error}{hint}")
     }
 
     fn log_full(&self) {
@@ -198,16 +179,6 @@ fn size(record: &AppendRecord) -> usize {
     record.payload.len() + record.envelope.len() + record.key.as_ref().map_or(0, |key| key.len())
 }
 
-async fn within<T>(
-    limit: Duration,
-    call: impl Future<Output = Result<T, AppendError>>,
-) -> Result<T, AppendError> {
-    timeout(limit, call).await.unwrap_or_else(|_| {
-        let text = format!("no response from the database within {limit:.0?}");
-        Err(AppendError::Unavailable(text))
-    })
-}
-
 #[async_trait]
 impl Broker for InboxBroker {
     fn capabilities(&self) -> Capabilities {
@@ -221,8 +192,15 @@ impl Broker for InboxBroker {
         Targets::one()
     }
 
+    fn announce(&self, fence: &Fence) {
+        // In the store's own database, the consumer sees the destination itself.
+        if self.url.database.is_some() {
+            self.queue.announce(fence);
+        }
+    }
+
     async fn check(&self) -> Result<(), CheckError> {
-        let checked = self.try_check().await;
+        let checked = self.queue.check().await;
         checked.map_err(|error| CheckError::Unavailable(self.explained(&error)))
     }
 
@@ -241,13 +219,8 @@ impl Broker for InboxBroker {
             match appended {
                 Ok(()) => outcomes.extend(part.outcomes),
                 Err(PartError::Full) => self.log_full(),
-                Err(PartError::Busy(text)) => {
-                    // A lock is no message's fault, but one that lasts must be reported.
-                    let before = part.outcomes.into_iter();
-                    outcomes.extend(before.take_while(|o| !matches!(o, Outcome::Sent { .. })));
-                    let class = Class::Outage;
-                    outcomes.push(Outcome::Failed(Failure { class, text }));
-                }
+                // A lock is no message's fault, but one that lasts must be reported.
+                Err(PartError::Busy(text)) => stopped = Some(Stopped::Outage(text)),
                 Err(PartError::Stopped(why)) => stopped = Some(why),
             }
             if !has_passed || Instant::now() >= until {

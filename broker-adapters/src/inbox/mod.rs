@@ -5,6 +5,7 @@
 //! [`Store::queue_port`](outbox_core::Store::queue_port).
 
 mod broker;
+mod queue;
 mod record;
 
 use std::collections::BTreeMap;

@@ -156,6 +156,10 @@ impl Broker for Traced {
         self.recorded(batch, publish).await
     }
 
+    fn announce(&self, fence: &outbox_core::Fence) {
+        self.broker.announce(fence);
+    }
+
     fn local_log(&self) -> Option<uuid::Uuid> {
         self.broker.local_log()
     }

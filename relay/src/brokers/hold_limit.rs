@@ -45,6 +45,10 @@ impl Broker for HoldLimit {
         self.broker.deliver(batch, attempt).await
     }
 
+    fn announce(&self, fence: &outbox_core::Fence) {
+        self.broker.announce(fence);
+    }
+
     fn local_log(&self) -> Option<uuid::Uuid> {
         self.broker.local_log()
     }

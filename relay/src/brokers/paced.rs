@@ -128,6 +128,10 @@ impl Broker for Paced {
         response
     }
 
+    fn announce(&self, fence: &outbox_core::Fence) {
+        self.broker.announce(fence);
+    }
+
     fn local_log(&self) -> Option<uuid::Uuid> {
         self.broker.local_log()
     }

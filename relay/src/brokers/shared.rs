@@ -221,6 +221,10 @@ impl Broker for Handle {
         self.reporting(targets.clone(), response)
     }
 
+    fn announce(&self, fence: &outbox_core::Fence) {
+        self.shared.first.announce(fence);
+    }
+
     fn local_log(&self) -> Option<uuid::Uuid> {
         self.shared.first.local_log()
     }

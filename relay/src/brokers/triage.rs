@@ -67,6 +67,10 @@ impl Broker for Triage {
         answer
     }
 
+    fn announce(&self, fence: &outbox_core::Fence) {
+        self.broker.announce(fence);
+    }
+
     fn local_log(&self) -> Option<uuid::Uuid> {
         self.broker.local_log()
     }

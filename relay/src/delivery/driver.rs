@@ -66,6 +66,7 @@ impl Driver {
         let rng = context.random(epoch.unsigned_abs());
         let lead = (session.opened(), epoch);
         let machine = Delivery::new(options, meters, rng, lead, down, Instant::now());
+        context.broker.announce(machine.fence());
         Self::of(context, machine)
     }
 

@@ -6,7 +6,7 @@ use outbox_core::AlertKind::Outage;
 use outbox_operations::text::duration;
 
 use super::context::Context;
-use super::status::{BrokerCondition, Condition, Trouble};
+use super::status::{BrokerCondition, Condition, Trouble, unavailable};
 use super::streak::{NAMED_MAX, Rejected};
 
 const SAFE: &str = "messages are lost and no retry attempts are used";
@@ -46,11 +46,11 @@ impl Context {
         let has_recovered = down.is_none() && !condition.broker.is_recovering;
         if let Some(text) = lasting(down) {
             of_broker.fire_for_broker(name, || {
-                format!("destination {name:?}: broker unavailable: {text}. No {SAFE}")
+                format!("destination {name:?}: {}. No {SAFE}", unavailable(&text))
             });
         } else if condition.is_open && store.is_none() && has_recovered {
             of_broker.resolve(Outage, Some(name), || {
-                format!("destination {name:?}: the broker is available again")
+                format!("destination {name:?} is available again")
             });
         }
     }
@@ -68,7 +68,7 @@ impl Context {
                 duration(limit.as_secs_f64())
             ),
         };
-        let hint = "Hint: run `outbox dead groups` to see the causes. Fix the receiver, or edit or \
+        let hint = "Hint: run `outbox failures` to see the causes. Fix the receiver, or edit or \
              discard the messages";
         let of_all = self.alerts.about("rejected");
         match broker.rejected.as_deref() {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use outbox_core::{AlertKind, LeadState};
+use outbox_core::{AlertKind, LeadState, QUEUE_ERROR};
 use tokio::time::Instant;
 
 use super::streak::Rejected;
@@ -70,7 +70,7 @@ impl Condition {
         let rejected = self.broker.rejected.as_ref().and_then(|all| all.first());
         let cause = match (&self.store, &self.broker.down, rejected) {
             (Some(store), ..) => Some(store.text.to_string()),
-            (_, Some(down), _) => Some(format!("broker unavailable: {}", down.text)),
+            (_, Some(down), _) => Some(unavailable(&down.text)),
             (.., Some(first)) => Some(format!(
                 "the broker rejects every message: {}",
                 first.cause()
@@ -96,6 +96,14 @@ impl Condition {
     }
 }
 
+/// Describes an outage. A consumer's queue is a table, so no broker is blamed for its errors.
+pub(super) fn unavailable(error: &str) -> String {
+    match error.starts_with(QUEUE_ERROR) {
+        true => error.to_owned(),
+        false => format!("broker unavailable: {error}"),
+    }
+}
+
 impl Context {
     /// Changes the condition, and passes its status to `/readyz`, the gauge and the alerts.
     pub(crate) fn report(&self, change: impl FnOnce(&mut Condition)) {
@@ -116,10 +124,15 @@ impl Context {
             // Many stores would log one outage a thousand times. Its alert is logged once.
             _ if self.is_one_of_many => {}
             (Some(down), _) if !was_down => {
+                let what = if down.text.starts_with(QUEUE_ERROR) {
+                    "queue"
+                } else {
+                    "broker"
+                };
                 tracing::warn!(
                     destination = name,
                     error = &*down.text,
-                    "outage: broker unavailable"
+                    "outage: {what} unavailable"
                 );
             }
             (None, _) if was_down => tracing::info!(destination = name, "broker available again"),

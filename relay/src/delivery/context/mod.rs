@@ -96,7 +96,7 @@ impl Context {
     pub(crate) fn died(&self, message: &Pending, attempts: u32, error: &str) {
         let text = format!(
             "message {} (topic {:?}, seq {}) is dead at destination {:?} after {attempts} \
-             attempt(s): {}. Hint: run `outbox dead list --destination {}`, then resend or \
+             attempt(s): {}. Hint: run `outbox failures {}`, then retry or \
              discard it",
             message.id,
             message.topic,
