@@ -91,9 +91,7 @@ fn describe(hold: &RetentionHold) -> (String, String) {
         ),
         HoldCause::BlockedKey => (
             format!("the messages of a key that destination {name:?} has blocked for {age}"),
-            format!(
-                "run `outbox dead list -d {name}`, then `outbox dead resend`, `discard` or `unblock`"
-            ),
+            format!("run `outbox failures {name}`, then retry or discard the dead messages"),
         ),
         _ => (
             format!(
@@ -171,7 +169,7 @@ mod tests {
             ("paused", "destination resume d"),
             ("unread", "destination remove d"),
             ("gap", "gaps_stuck"),
-            ("key", "dead list -d d"),
+            ("key", "failures d"),
         ] {
             let late = found(cause, 190.0);
             assert_eq!(late.severity, Severity::Warning);

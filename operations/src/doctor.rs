@@ -5,6 +5,7 @@ use outbox_core::{Admin, Destination, Finding, Severity};
 use serde::Serialize;
 
 use crate::difference::{self, Configuration};
+use crate::locks::{blocked_finding, unless_blocked};
 use crate::{Brokers, Error};
 
 /// Brokers that are checked at a time. One by one, each that is unavailable would add its timeout.
@@ -27,11 +28,21 @@ pub async fn examine(
     configured: &Configuration,
     brokers: &dyn Brokers,
 ) -> Result<Examined, Error> {
-    let mut findings = admin.doctor().await?;
-    if configured.from_file {
-        findings.extend(configuration(admin, configured).await);
-    }
-    let known = known(admin, configured).await;
+    let of_store = async {
+        let mut findings = admin.doctor().await?;
+        if configured.from_file {
+            findings.extend(configuration(admin, configured).await);
+        }
+        Ok::<_, Error>((findings, known(admin, configured).await))
+    };
+    let (mut findings, known) = match unless_blocked(admin, of_store).await.flatten() {
+        Ok(read) => read,
+        // No broker is checked, because a queue may wait for the same lock.
+        Err(error) => (
+            vec![blocked_finding(&error).ok_or(error)?],
+            Some(Vec::new()),
+        ),
+    };
     let destinations = configured.destinations.iter().map(|one| &one.destination);
     let checks: Vec<_> = destinations
         .filter(|d| known.as_ref().is_none_or(|names| names.contains(&d.name)))

@@ -30,6 +30,9 @@ pub enum Error {
     /// A reconciliation failed.
     #[error(transparent)]
     Reconcile(#[from] ReconcileError),
+    /// Another session's lock blocks a read.
+    #[error("read the database: {}. Hint: {}", .0, .0.hint)]
+    Blocked(Box<outbox_core::Blocker>),
 
     /// A request selects no message.
     #[error(
@@ -306,6 +309,7 @@ impl Error {
             Self::Uneditable { .. } => ErrorKind::InvalidData,
             Self::Broker(BrokerError::Unavailable(_))
             | Self::Stalled { .. }
+            | Self::Blocked(_)
             | Self::RelayIdle { .. }
             | Self::RedriveStopped {
                 stopped: Stopped::Outage(_),

@@ -110,7 +110,7 @@ async fn a_dead_letter_reaches_status_doctor_and_the_alerts() {
     let text = "consumer \"billing\" has 1 dead letter";
     let status = verdict(&place, "warning", text);
     assert_eq!(status["consumer_failures"][1]["dead_letters"], 1);
-    logged(&place, "has 1 dead letter. Hint: run `outbox dead letters`");
+    logged(&place, "has 1 dead letter. Hint: run `outbox failures ");
     relay.terminate().ended_with(0);
 }
 

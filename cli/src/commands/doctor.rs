@@ -6,7 +6,9 @@ use outbox_operations::{Brokers, Error};
 use serde::Serialize;
 
 use super::hints;
-use super::verdict::{examine, forecast, known_inboxes, lines, observe_inboxes, verdict};
+use super::verdict::{
+    examine, forecast, is_blocked, known_inboxes, lines, observe_inboxes, verdict,
+};
 use crate::config::Settings;
 use crate::exit::{Exit, Problem};
 use crate::output::Output;
@@ -69,7 +71,7 @@ async fn findings_with(
 ) -> Result<Vec<Finding>, Error> {
     let mut findings = examine(admin, settings, brokers).await?;
     let is_unusable = |f: &Finding| f.check == "schema" && f.severity == Severity::Error;
-    if !findings.iter().any(is_unusable) {
+    if !findings.iter().any(|f| is_unusable(f) || is_blocked(f)) {
         findings.extend(forecast(admin, settings).await);
     }
     findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));

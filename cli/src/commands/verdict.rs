@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 use outbox_core::capture::among_other_stores;
 use outbox_core::store_rules::finding;
 use outbox_core::{Admin, Counting, Finding, Severity};
+use outbox_operations::locks::{blocked_finding, unless_blocked};
 use outbox_operations::verdict::{
     Check, ObservedInbox, State, Verdict, judge, observe_reading, unread,
 };
@@ -47,17 +48,25 @@ pub async fn examine(
         let hint = "run this command with the relay's environment and secrets".to_owned();
         findings.push(finding("secrets", &text, Some((Severity::Warning, hint))));
     }
-    if !settings.lacks("destination") {
+    if !settings.lacks("destination") && !findings.iter().any(is_blocked) {
         findings.extend(default_destination::finding(settings, admin).await);
     }
     Ok(findings)
+}
+
+/// Returns whether `found` reports a lock that further reads of the store may wait for too.
+pub fn is_blocked(found: &Finding) -> bool {
+    found.check == "locks" && found.severity == Severity::Error
 }
 
 /// Forecasts the disk use under this configuration.
 pub async fn forecast(admin: &dyn Admin, settings: &Settings) -> Option<Finding> {
     let maintenance = &settings.maintenance;
     let max_bytes = maintenance.max_size.map(|size| size.0);
-    disk::forecast(admin, maintenance.retention.0, max_bytes).await
+    let forecast = disk::forecast(admin, maintenance.retention.0, max_bytes);
+    unless_blocked(admin, forecast)
+        .await
+        .unwrap_or_else(|error| blocked_finding(&error))
 }
 
 /// The forecast costs the most, and can fail only against a limit.
@@ -83,12 +92,10 @@ pub async fn verdict(
     inboxes: impl Future<Output = Vec<ObservedInbox>>,
     examined: &[Finding],
 ) -> Verdict {
-    let reading = admin.reading(Counting::Bounded).await;
-    let reading = reading.map_err(|error| error.to_string());
-    judge(
-        &observe_reading(admin, reading, inboxes.await).await,
-        examined,
-    )
+    let reading = unless_blocked(admin, async { Ok(admin.reading(Counting::Bounded).await?) });
+    let (reading, inboxes) = tokio::join!(reading, inboxes);
+    let reading = reading.flatten().map_err(|error| error.to_string());
+    judge(&observe_reading(admin, reading, inboxes).await, examined)
 }
 
 /// Returns a check as one line, and its hint as another.

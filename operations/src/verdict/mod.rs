@@ -5,16 +5,26 @@
 //! reads in milliseconds, and the slower checks of [`examine`](crate::doctor::examine).
 
 mod consumer_age;
+mod consumers;
+mod handlers;
+mod inbox;
 mod observe;
+mod restored;
 mod rules;
 mod visited;
 
 use outbox_core::capture::among_other_stores;
+use outbox_core::store_rules::finding;
 use outbox_core::{Finding, Severity, Status};
 use serde::Serialize;
 
 pub use consumer_age::{count_from_sending, has_lag};
-pub use observe::{Observed, ObservedInbox, Retrying, observe, observe_inbox, observe_reading};
+#[doc(hidden)]
+pub use handlers::{ConsumerProblem, consumer_problems};
+pub use inbox::{ObservedInbox, observe_inbox};
+pub use observe::{Observed, Retrying, observe, observe_reading};
+#[doc(hidden)]
+pub use restored::advance_landmarks;
 pub use rules::unread;
 
 /// Checks that [`judge`] makes itself. It ignores findings of these names among its input.
@@ -110,7 +120,11 @@ pub fn judge(observed: &Observed, examined: &[Finding]) -> Verdict {
     let is_visited = !observed.visitors.is_empty();
     let here = |found: &Finding| {
         let warning = among_other_stores(found).filter(|_| is_visited);
-        Check::from(warning.unwrap_or_else(|| found.clone()))
+        Check::from(
+            warning
+                .or_else(|| without_roles(found))
+                .unwrap_or_else(|| found.clone()),
+        )
     };
     let mut slow: Vec<Check> = slow.map(here).collect();
     if let (Ok(status), Some(served)) = (&observed.status, &observed.served) {
@@ -146,6 +160,20 @@ pub fn judge(observed: &Observed, examined: &[Finding]) -> Verdict {
             .to_owned(),
         checks,
     }
+}
+
+/// A server with none of the roles is a set-up with one login, which lacks nothing.
+fn without_roles(found: &Finding) -> Option<Finding> {
+    let roles = [
+        "outbox_writer",
+        "outbox_relay",
+        "outbox_operator",
+        "outbox_reader",
+    ];
+    let text =
+        "the optional roles do not exist. To admit another login, run `outbox init --writer LOGIN`";
+    (found.check == "roles" && roles.iter().all(|role| found.text.contains(role)))
+        .then(|| finding("roles", text, None))
 }
 
 #[cfg(test)]

@@ -2,18 +2,18 @@
 //! read is recorded with its cause.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::Duration;
 
 use chrono::{DateTime, SecondsFormat, Utc};
 use outbox_core::{
-    Admin, AlertKind, ConsumerFailures, ConsumerHealth, ConsumerStatus, DeliveryState,
-    ExceptionFilter, ExceptionRow, FiringAlert, InboxAdmin, InboxAdminError, OpenAlert, Reading,
-    Served, Status, StoreError, Tally, Visitor,
+    Admin, AlertKind, DeliveryState, ExceptionFilter, ExceptionRow, FiringAlert, OpenAlert,
+    Reading, Served, Status, StoreError, Tally, Visitor,
 };
 use serde::Serialize;
 
+use super::ObservedInbox;
+use super::restored::{self, Landmark};
 use crate::dead::cause::cause;
+use crate::locks::unless_blocked;
 
 /// Destinations whose waiting messages are read. The others are reported without cause and age.
 const DESTINATIONS_MAX: usize = 20;
@@ -41,6 +41,8 @@ pub struct Observed {
     pub visitors: Vec<Visitor>,
     /// The leader of each destination. Read only for a store with visitors.
     pub(super) served: Option<Vec<Served>>,
+    /// The landmark of each consumer.
+    pub(super) landmarks: BTreeMap<String, Landmark>,
     /// The tallies that were read with the status, if any were.
     counted: Option<Vec<Tally>>,
 }
@@ -57,56 +59,6 @@ pub struct Retrying {
     pub topic: String,
     /// How many other causes their errors have.
     pub other_causes: usize,
-}
-
-/// What one inbox knows of its consumers.
-#[derive(Clone, Debug, Default)]
-#[non_exhaustive]
-pub struct ObservedInbox {
-    /// Their progress.
-    pub standings: Vec<ConsumerStatus>,
-    /// Their problems besides the lag.
-    pub health: Vec<ConsumerHealth>,
-    /// Their dead letters and deferred messages.
-    pub failures: Vec<ConsumerFailures>,
-    /// Why some of this is missing.
-    pub error: Option<String>,
-    /// The progress was read, and `error` is only a privilege or a table that the rest needs.
-    pub is_partial: bool,
-    /// When their oldest messages were enqueued. Read only if one of them lags.
-    enqueue_times: Vec<(String, DateTime<Utc>)>,
-}
-
-/// Reads the inbox that `open` returns, within `timeout`. `name` is its address without secrets.
-pub async fn observe_inbox(
-    name: &str,
-    open: impl Future<Output = Result<Arc<dyn InboxAdmin>, String>>,
-    timeout: Duration,
-) -> ObservedInbox {
-    let mut seen = ObservedInbox::default();
-    let read = async {
-        let inbox = open.await?;
-        let failed = |error| format!("{error} (inbox {name})");
-        seen.standings = inbox.standings().await.map_err(failed)?;
-        if super::has_lag(&seen.standings) {
-            seen.enqueue_times = inbox.unapplied_enqueue_times().await.unwrap_or_default();
-        }
-        // A login may have the privileges for only one of these.
-        let health = inbox.consumer_health().await.map(|all| seen.health = all);
-        let failures = inbox.failures().await.map(|all| seen.failures = all);
-        let errors = [failures, health].into_iter().filter_map(Result::err);
-        let worst = errors.min_by_key(is_withheld);
-        seen.is_partial = worst.as_ref().is_some_and(is_withheld);
-        worst.map(failed).map_or(Ok(()), Err)
-    };
-    let read = tokio::time::timeout(timeout, read).await;
-    let late = |_| {
-        Err(format!(
-            "read the inbox {name}: no response within {timeout:?}"
-        ))
-    };
-    seen.error = read.unwrap_or_else(late).err();
-    seen
 }
 
 /// Returns the losses that a broker has reported to a relay that has since ended. No other relay
@@ -139,13 +91,6 @@ async fn unwatched_losses(admin: &dyn Admin, firing: &[FiringAlert]) -> Vec<Firi
         FiringAlert::new(open.kind, open.subject, text).with_cause(Some("unwatched"))
     };
     unwatched.map(alert).collect()
-}
-
-fn is_withheld(error: &InboxAdminError) -> bool {
-    matches!(
-        error,
-        InboxAdminError::Denied(_) | InboxAdminError::Missing(_)
-    )
 }
 
 /// Like [`observe_reading`], for a status without tallies. It misses some waiting messages.
@@ -195,6 +140,7 @@ impl Observed {
             inboxes,
             visitors: Vec::new(),
             served: None,
+            landmarks: BTreeMap::new(),
             counted: None,
         }
     }
@@ -217,11 +163,14 @@ impl Observed {
                     self.served = Some(admin.destinations().await?);
                 }
                 self.read_waiting(admin).await?;
+                // A login that was granted single tables may lack this one.
+                self.landmarks = restored::read(admin).await.unwrap_or_default();
                 let mut alerts = admin.alerts().await?;
                 alerts.extend(unwatched_losses(admin, &alerts).await);
-                Ok::<_, StoreError>(alerts)
+                Ok::<_, crate::Error>(alerts)
             };
-            self.alerts = read.await.map_err(|error| error.to_string());
+            let read = unless_blocked(admin, read).await.flatten();
+            self.alerts = read.map_err(|error| error.to_string());
         }
         self
     }

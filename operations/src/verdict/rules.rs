@@ -3,15 +3,11 @@
 use chrono::{DateTime, SecondsFormat, TimeDelta, Utc};
 use outbox_core::store_rules::{finding, unknown_finding, unrouted_finding};
 use outbox_core::{
-    ConsumerFailures, ConsumerHealth, ConsumerStatus, DestinationStatus, Figure, Finding,
-    FiringAlert, Severity, Status, Tally, waiting_text,
+    DestinationStatus, Figure, Finding, FiringAlert, Severity, Status, Tally, waiting_text,
 };
 
-use super::{Check, Observed, ObservedInbox, Retrying, State, visited};
+use super::{Check, Observed, Retrying, State, consumers, visited};
 use crate::text::{count, duration, thousands};
-
-/// A message that waits this long for a consumer is not simply on its way.
-const BEHIND_SECONDS: u64 = 60;
 
 /// Missing messages are an error until a daily reconciliation should have run again.
 const LOSS_IS_CURRENT: TimeDelta = TimeDelta::hours(26);
@@ -36,13 +32,7 @@ pub(super) fn checks(observed: &Observed) -> Vec<Check> {
             "check the store's server and login",
         )],
     };
-    let consumers = observed.status.iter().flat_map(|status| &status.consumers);
-    let troubled = || observed.inboxes.iter().flat_map(|inbox| &inbox.health);
-    let has_started = |status: &&ConsumerStatus| {
-        !troubled().any(|one| one.never_started && one.consumer == status.consumer)
-    };
-    checks.extend(consumers.filter(has_started).filter_map(progress));
-    checks.extend(observed.inboxes.iter().flat_map(inbox));
+    checks.extend(consumers::checks(observed));
     match &observed.alerts {
         Ok(alerts) => {
             let new = alerts
@@ -126,8 +116,8 @@ fn retrying(tally: &Tally, oldest: Option<&Retrying>) -> Option<Check> {
         }
     }
     let hint = format!(
-        "`outbox dead groups` shows the errors. Fix the broker or receiver and run `outbox dead \
-         retry -d {name}`, or edit or discard the messages"
+        "`outbox failures {name}` shows the errors. Fix the broker or receiver and run `outbox \
+         retry {name} --all`, or edit or discard the messages"
     );
     Some(Check {
         topic: oldest.map(|oldest| oldest.topic.clone()),
@@ -140,10 +130,12 @@ fn dead(tally: &Tally) -> Option<Check> {
     let mut text = format!("{messages} dead at destination {name:?}");
     if tally.parked > 0 {
         let parked = tally.get(Figure::Parked).of("later message");
-        text += &format!(", with {parked} parked");
+        text += &format!(", with {parked} blocked");
     }
-    let hint = "run `outbox dead groups` to see the causes, then resend or discard the messages";
-    (tally.dead > 0).then(|| bad(Severity::Warning, "dead", &text, hint))
+    let hint = format!(
+        "run `outbox failures {name}` to see the causes, then retry or discard the messages"
+    );
+    (tally.dead > 0).then(|| bad(Severity::Warning, "dead", &text, &hint))
 }
 
 fn losses(d: &DestinationStatus, undecided: u64, now: DateTime<Utc>) -> Option<Check> {
@@ -176,91 +168,6 @@ fn losses(d: &DestinationStatus, undecided: u64, now: DateTime<Utc>) -> Option<C
     Some(bad(severity, "reconciliation", &text, &hint))
 }
 
-fn progress(status: &ConsumerStatus) -> Option<Check> {
-    let (text, hint) = match (status.silent_seconds, status.behind_seconds) {
-        (Some(silent), _) => (
-            format!("has not reported for {}", duration(silent as f64)),
-            "start it, or check that it reaches its inbox. If it was retired, delete its rows \
-             from the table inbox_consumer",
-        ),
-        (None, Some(behind @ BEHIND_SECONDS..)) => (
-            format!("is behind by {}", duration(behind as f64)),
-            "check its log output. If its handlers succeed and many keys wait, add workers or \
-             processes. One busy key runs on one worker, and needs a faster or a batch handler",
-        ),
-        (None, _) => return None,
-    };
-    let found = (Severity::Warning, "consumers");
-    Some(of_consumer(&status.consumer, found, &text, hint))
-}
-
-fn inbox(inbox: &ObservedInbox) -> Vec<Check> {
-    let hint = "check that the inbox's database runs, and that this login has the reader's role \
-         there";
-    let unread = inbox.error.iter().map(|error| match inbox.is_partial {
-        true => partial(error),
-        false => unknown("consumers", error, hint),
-    });
-    let health = inbox.health.iter().flat_map(health);
-    let failures = inbox.failures.iter().flat_map(failures);
-    unread.chain(health).chain(failures).collect()
-}
-
-/// Only a warning, because a login that may read just the progress is enough for lag alerts.
-fn partial(error: &str) -> Check {
-    let hint = "migrate the inbox's database, and give this login the reader's role there";
-    let (error, hint) = error.split_once(". Hint: ").unwrap_or((error, hint));
-    let text = format!("consumers' failures were not all checked: failed to {error}");
-    bad(Severity::Warning, "consumers", &text, hint)
-}
-
-fn health(health: &ConsumerHealth) -> Option<Check> {
-    let problems = health.problems_by_cause();
-    let parts = problems.iter().filter_map(|(cause, problem)| {
-        let (text, hint) = problem.split_once(". Hint: ")?;
-        let text = match (health.unavailable_seconds, &health.unavailable_reason) {
-            (Some(seconds), Some(error)) if *cause == "unavailable" => {
-                format!("{text} (for {}: {error})", duration(seconds as f64))
-            }
-            _ => text.to_owned(),
-        };
-        Some((text, hint))
-    });
-    let (texts, hints): (Vec<_>, Vec<_>) = parts.unzip();
-    let severity = match health.is_restarting() || health.lost > 0 {
-        true => Severity::Error,
-        false => Severity::Warning,
-    };
-    let (name, text) = (&health.consumer, texts.join(", and "));
-    Some(of_consumer(
-        name,
-        (severity, "consumers"),
-        &text,
-        hints.first()?,
-    ))
-}
-
-fn failures(failures: &ConsumerFailures) -> Vec<Check> {
-    let (name, mut checks) = (&failures.consumer, Vec::new());
-    if failures.dead_letters > 0 {
-        let text = format!("has {}", count(failures.dead_letters, "dead letter"));
-        let hint = "run `outbox dead letters` to see the errors, then redrive or forget them";
-        let found = (Severity::Warning, "dead_letters");
-        checks.push(of_consumer(name, found, &text, hint));
-    }
-    if failures.deferred > 0 {
-        let text = format!(
-            "has deferred {} (failed, postponed, or queued after those), the oldest for {}",
-            count(failures.deferred, "message"),
-            duration(failures.deferred_seconds.unwrap_or(0) as f64)
-        );
-        let hint = "check its log output for the handler's error";
-        let found = (Severity::Warning, "consumers");
-        checks.push(of_consumer(name, found, &text, hint));
-    }
-    checks
-}
-
 /// Returns whether a check already reports the subject of `alert`, from newer data.
 fn is_listed(alert: &FiringAlert, checks: &[Check], observed: &Observed) -> bool {
     // A relay's alert outlasts the stop if another relay takes the destination over.
@@ -269,6 +176,15 @@ fn is_listed(alert: &FiringAlert, checks: &[Check], observed: &Observed) -> bool
         .iter()
         .flat_map(|status| &status.destinations);
     if alert.kind == "stopped" && known.any(|d| Some(&d.name) == alert.subject.as_ref()) {
+        return true;
+    }
+    // These end with an operator's command, before the relay's next round.
+    let mut read = observed.inboxes.iter().flat_map(|inbox| &inbox.overview);
+    if matches!(
+        alert.cause.as_deref(),
+        Some("failing" | "stuck" | "paused" | "unfed")
+    ) && read.any(|one| Some(&one.consumer) == alert.subject.as_ref())
+    {
         return true;
     }
     let names: &[&str] = match alert.kind.as_str() {
@@ -318,18 +234,11 @@ fn alert(alert: &FiringAlert) -> Check {
     bad(severity, name, text, hint)
 }
 
-fn of_consumer(name: &str, (severity, check): (Severity, &str), text: &str, hint: &str) -> Check {
-    Check {
-        consumer: Some(name.to_owned()),
-        ..bad(severity, check, &format!("consumer {name:?} {text}"), hint)
-    }
-}
-
-fn bad(severity: Severity, check: &str, text: &str, hint: &str) -> Check {
+pub(super) fn bad(severity: Severity, check: &str, text: &str, hint: &str) -> Check {
     finding(check, text, Some((severity, hint.to_owned()))).into()
 }
 
-fn unknown(check: &str, error: &str, hint: &str) -> Check {
+pub(super) fn unknown(check: &str, error: &str, hint: &str) -> Check {
     unread(check, error, hint).into()
 }
 

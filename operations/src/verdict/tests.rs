@@ -1,3 +1,5 @@
+mod consumers;
+
 use std::time::Duration;
 
 use chrono::{TimeDelta, Utc};
@@ -101,7 +103,7 @@ fn every_incident_sets_the_headline() {
         (|o| missing(o, TimeDelta::hours(1)), Error, "2 messages"),
         (|o| missing(o, TimeDelta::days(3)), Warning, "2 messages"),
         (|o| failures(o).dead_letters = 2, Warning, "2 dead letters"),
-        (|o| failures(o).deferred = 1, Warning, "deferred 1 message"),
+        (|o| failures(o).deferred = 1, Warning, "1 message retrying"),
         (
             |o| status(o).consumers[0].silent_seconds = Some(600),
             Warning,
