@@ -312,6 +312,13 @@ scenarios:
       OutboxConsumerNearExhaustion: { consumer: c }
       OutboxConsumerUnavailable: { consumer: long }
 
+  one consumer is down, and another reports rarely:
+    series:
+      outbox_relay_consumer_silent_seconds{instance="a",consumer="down"}: 61x60
+      outbox_relay_consumer_silent_seconds{instance="a",consumer="rare"}: 60x60
+    firing:
+      OutboxConsumerDown: { consumer: down }
+
   a consumer lags, and a client does not decide:
     series:
       outbox_relay_consumer_unapplied_seconds{instance="a",consumer="c"}: 1201x60

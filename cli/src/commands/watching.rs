@@ -137,6 +137,10 @@ impl Consumers for Watched {
         health.map_err(|error| Problem::from(error).text)
     }
 
+    async fn port(&self) -> Option<Arc<dyn InboxAdmin>> {
+        self.inbox().await.ok().cloned()
+    }
+
     async fn observe(&self, timeout: Duration) -> ObservedInbox {
         observe_inbox(&self.name, async { self.inbox().await.cloned() }, timeout).await
     }

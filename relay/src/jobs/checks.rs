@@ -133,7 +133,7 @@ impl Checker {
         }
     }
 
-    /// Checks until `stop`. A round that is dropped then has only read.
+    /// Checks until `stop`. The next round repeats one that is dropped then.
     pub(crate) async fn run(
         mut self,
         checks: Arc<dyn Examiner>,

@@ -3,26 +3,22 @@
 //!
 //! Only one relay does this, to spare the consumers' databases.
 
+mod inbox;
+
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use outbox_core::{AlertKind, ConsumerHealth, ConsumerStatus};
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::alerts::{Alerts, Identity};
 use crate::jobs::quiet::Quiet;
 use crate::leadership::scope::Scope;
+use crate::limits;
 use crate::monitoring::health::Health;
 use crate::monitoring::telemetry;
 use crate::options::Watching;
-use crate::{limits, logger};
-
-/// Lost records are alerted for this long.
-const LOSS_ALERT_SECONDS: u64 = 3_600;
-
-/// A handler's outage is alerted when it has lasted this long.
-const UNAVAILABLE_ALERT_SECONDS: u64 = 300;
+use inbox::{Inbox, Seen};
 
 /// The cause of the one alert for the consumers that have none of their own.
 const OTHERS: &str = "others";
@@ -35,29 +31,6 @@ pub(crate) struct Watcher {
     named: BTreeSet<String>,
     alerts: Alerts,
     health: Health,
-}
-
-/// One inbox, and its last response.
-struct Inbox {
-    watching: Watching,
-    standings: Vec<ConsumerStatus>,
-    troubled: Vec<ConsumerHealth>,
-    /// The last request for `troubled` failed, and that was logged.
-    is_health_unknown: bool,
-    answered: Instant,
-    /// Why its last read failed.
-    problem: Option<String>,
-}
-
-/// The state of a consumer in one inbox.
-struct Seen {
-    status: ConsumerStatus,
-    /// For the gauges.
-    health: ConsumerHealth,
-    /// The text of each alert that it requires, by cause.
-    problems: BTreeMap<&'static str, String>,
-    /// Its inbox has not responded, so none of its alerts may resolve.
-    is_stale: bool,
 }
 
 impl Watcher {
@@ -162,7 +135,7 @@ impl Watcher {
         for (name, seen) in found.iter().filter(|(name, _)| self.named.contains(*name)) {
             for (cause, text) in &seen.problems {
                 let (alerts, name) = (self.alerts.about(cause), Some(name.as_str()));
-                match *cause {
+                match cause.as_str() {
                     // Its text has only the number of records, so it changes with each new loss.
                     "lost" => alerts.fire_changed(kind, name, text.clone()),
                     _ => alerts.fire(kind, name, || text.clone()),
@@ -213,182 +186,12 @@ async fn read(inboxes: &mut [Inbox]) -> BTreeMap<String, Seen> {
     found
 }
 
-impl Inbox {
-    fn new(watching: Watching) -> Self {
-        Self {
-            watching,
-            standings: Vec::new(),
-            troubled: Vec::new(),
-            is_health_unknown: false,
-            answered: Instant::now(),
-            problem: None,
-        }
-    }
-
-    /// Reads the inbox. After a failure, the previous values stay.
-    async fn ask(&mut self) {
-        let asked = self.watching.consumers.standings();
-        let asked = tokio::time::timeout(limits::STORE_CALL_MAX, asked).await;
-        let error = match asked {
-            Ok(Ok(standings)) => {
-                (self.standings, self.answered, self.problem) = (standings, Instant::now(), None);
-                return self.ask_health().await;
-            }
-            Ok(Err(error)) => error,
-            Err(_) => "read consumer progress from an inbox: timed out".to_owned(),
-        };
-        // The failure is logged once, not every few seconds.
-        if self.problem.is_none() {
-            tracing::warn!(
-                target: logger::CONSUMERS,
-                error,
-                "failed to read consumer progress from an inbox"
-            );
-        }
-        self.problem = Some(error);
-    }
-
-    /// A login may lack the privileges for this and still read the lag.
-    async fn ask_health(&mut self) {
-        let asked = self.watching.consumers.health();
-        let asked = tokio::time::timeout(limits::STORE_CALL_MAX, asked).await;
-        match asked.unwrap_or_else(|_| Err("read it: timed out".to_owned())) {
-            Ok(troubled) => (self.troubled, self.is_health_unknown) = (troubled, false),
-            Err(error) if !std::mem::replace(&mut self.is_health_unknown, true) => {
-                tracing::warn!(
-                    target: logger::CONSUMERS,
-                    error,
-                    "failed to read consumer health from an inbox"
-                );
-            }
-            Err(_) => {}
-        }
-        for health in &mut self.troubled {
-            if health.lost_seconds > Some(LOSS_ALERT_SECONDS) {
-                health.lost = 0;
-            }
-        }
-    }
-
-    /// Returns an alert text if no consumer of the inbox is known, and reads have failed for long.
-    fn unknown(&self) -> Option<String> {
-        let problem = self
-            .problem
-            .as_ref()
-            .filter(|_| self.standings.is_empty())?;
-        let since = self.answered.elapsed();
-        (since >= self.watching.unapplied_after).then(|| {
-            let since = duration_text(since.as_secs());
-            format!(
-                "the progress of an inbox's consumers has been unknown for {since}: failed to \
-                 {problem}"
-            )
-        })
-    }
-
-    /// Returns its consumers. An unreachable inbox keeps their last known state.
-    fn seen(&self) -> impl Iterator<Item = Seen> {
-        let since = self.answered.elapsed().as_secs();
-        // A consumer that crashes before its first fetch has never reported.
-        let unreported = self.troubled.iter().map(|health| &health.consumer);
-        let unreported = unreported
-            .filter(|name| self.standings.iter().all(|known| known.consumer != **name))
-            .map(|name| ConsumerStatus::new(name.clone(), 0.0, None));
-        let all = self.standings.iter().cloned().chain(unreported);
-        all.map(move |mut status| {
-            let health = self.troubled.iter().find(|h| h.consumer == status.consumer);
-            let (name, health) = (status.consumer.clone(), health.cloned().unwrap_or_default());
-            let troubles = health.problems_by_cause().into_iter();
-            let troubles =
-                troubles.map(|(cause, text)| (cause, format!("consumer {name:?} {text}")));
-            let mut problems: BTreeMap<_, _> = troubles.collect();
-            if self.problem.is_some() {
-                status.silent_seconds = Some(status.silent_seconds.unwrap_or(0) + since);
-            }
-            if health.unavailable_seconds < Some(UNAVAILABLE_ALERT_SECONDS) {
-                problems.remove("unavailable");
-            }
-            // A consumer that has never started gets as much time as one that has stopped.
-            if status.unapplied_seconds() < self.watching.unapplied_after.as_secs().max(1) {
-                problems.remove("never_started");
-            } else if !health.never_started || self.problem.is_some() {
-                problems.extend([lateness(&status, self.problem.as_deref())]);
-            }
-            Seen {
-                status,
-                health,
-                problems,
-                is_stale: self.problem.is_some(),
-            }
-        })
-    }
-}
-
-impl Seen {
-    /// Returns the text that resolves the alert with `cause`, if it no longer applies.
-    fn end_of(&self, cause: &str) -> Option<String> {
-        let name = &self.status.consumer;
-        match self.problems.is_empty() {
-            _ if self.is_stale || self.problems.contains_key(cause) => None,
-            true if cause == "exhausting" => Some(format!(
-                "consumer {name:?} has applied or dead-lettered the messages that kept failing"
-            )),
-            true if cause == "unavailable" => Some(format!(
-                "the handler of consumer {name:?} no longer reports a lasting outage"
-            )),
-            true => Some(format!("consumer {name:?} has caught up")),
-            false => Some(format!(
-                "consumer {name:?} no longer has this problem ({cause}), but has another"
-            )),
-        }
-    }
-}
-
-/// Returns the cause and the text of a late consumer's alert. `problem` is that of its inbox.
-fn lateness(status: &ConsumerStatus, problem: Option<&str>) -> (&'static str, String) {
-    let name = &status.consumer;
-    match (problem, status.silent_seconds) {
-        (Some(problem), silent) => (
-            "unknown",
-            format!(
-                "the progress of consumer {name:?} has been unknown for {}: failed to {problem}",
-                duration_text(silent.unwrap_or(0))
-            ),
-        ),
-        (None, Some(silent)) => (
-            "silent",
-            format!(
-                "consumer {name:?} has not reported for {}: it is not running, or cannot reach \
-                 its inbox. Messages sent since then are waiting for it",
-                duration_text(silent)
-            ),
-        ),
-        (None, None) => (
-            "behind",
-            format!(
-                "consumer {name:?} has not applied a message that was sent {} ago; {} messages \
-                 are waiting. Hint: check the consumer's log output, and run `outbox dead \
-                 letters` to see its dead letters",
-                duration_text(status.behind_seconds.unwrap_or(0)),
-                (status.waiting).map_or_else(|| "some".to_owned(), |waiting| waiting.to_string())
-            ),
-        ),
-    }
-}
-
-/// Formats a duration in words.
-fn duration_text(seconds: u64) -> String {
-    match seconds {
-        0..120 => format!("{seconds} s"),
-        _ => format!("{} min", seconds / 60),
-    }
-}
-
 fn show(status: &ConsumerStatus, health: &ConsumerHealth) {
     let set = |name: &'static str, value: u64| {
         metrics::gauge!(name, "consumer" => status.consumer.clone()).set(value as f64);
     };
     set(telemetry::UNAPPLIED, status.unapplied_seconds());
+    set(telemetry::SILENT, status.silent_seconds.unwrap_or(0));
     set(telemetry::NEAR_EXHAUSTION, health.near_exhaustion);
     set(
         telemetry::UNAVAILABLE,

@@ -110,6 +110,10 @@ where
         health.map_err(|error| (self.adapt_text)(&error.to_string()))
     }
 
+    async fn port(&self) -> Option<Arc<dyn InboxAdmin>> {
+        (self.open)().await.ok()
+    }
+
     async fn observe(&self, timeout: Duration) -> ObservedInbox {
         observe_inbox(&self.name, (self.open)(), timeout).await
     }
@@ -153,6 +157,10 @@ impl Consumers for SinceSent {
 
     async fn health(&self) -> Result<Vec<ConsumerHealth>, String> {
         self.inbox.health().await
+    }
+
+    async fn port(&self) -> Option<Arc<dyn InboxAdmin>> {
+        self.inbox.port().await
     }
 
     async fn observe(&self, timeout: Duration) -> ObservedInbox {

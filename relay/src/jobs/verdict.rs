@@ -9,14 +9,18 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::future::join_all;
-use outbox_core::{Admin, AlertKind, Counting, Finding};
+use outbox_core::{Admin, AlertKind, Counting, Finding, Severity};
 use outbox_operations::disk;
-use outbox_operations::verdict::{Check, State, judge, observe_reading, unread};
+use outbox_operations::locks::{blocked_finding, unless_blocked};
+use outbox_operations::verdict::{
+    Check, ObservedInbox, State, advance_landmarks, judge, observe_reading, unread,
+};
 
 use super::checks::{Examiner, Round};
 use super::inboxes;
 use crate::leadership::scope::Scope;
 use crate::leadership::store_relay::StoreRelay;
+use crate::logger;
 use crate::options::{TextAdapter, Watching};
 
 /// How long an inbox may take to respond.
@@ -42,6 +46,7 @@ pub(crate) fn checks(relay: &StoreRelay, scope: &Scope) -> Option<Arc<dyn Examin
     Some(Arc::new(Doctor {
         admin: relay.store.admin_port()?,
         inboxes: inboxes::checked(relay, scope),
+        keeps_landmarks: !scope.is_one_of_many,
         size_limit: retention.zip(relay.max_bytes),
         adapt_text: relay.store_options.adapt_text.clone(),
     }))
@@ -53,16 +58,34 @@ struct Doctor {
     /// The retention and the most bytes. A forecast costs the most, and fails only against a limit.
     size_limit: Option<(Duration, u64)>,
     adapt_text: TextAdapter,
+    /// One of many stores checks only its own inbox, which a restore takes back with its landmarks.
+    keeps_landmarks: bool,
 }
 
 #[async_trait]
 impl Examiner for Doctor {
     async fn examine(&self) -> Round {
-        let examined = self.findings().await;
-        let reading = self.admin.reading(Counting::Bounded).await;
-        let reading = reading.map_err(|error| error.to_string());
+        let read = async {
+            (
+                self.findings().await,
+                self.admin.reading(Counting::Bounded).await,
+            )
+        };
+        let (examined, reading) = match unless_blocked(&*self.admin, read).await {
+            Ok((examined, reading)) => (examined, reading.map_err(|error| error.to_string())),
+            Err(error) => (
+                Vec::from_iter(blocked_finding(&error)),
+                Err(error.to_string()),
+            ),
+        };
+        let is_blocked = examined
+            .iter()
+            .any(|f| f.check == "locks" && f.severity == Severity::Error);
         let inboxes = self.inboxes.iter();
         let inboxes = join_all(inboxes.map(|inbox| inbox.consumers.observe(INBOX_TIMEOUT))).await;
+        if self.keeps_landmarks && reading.is_ok() {
+            self.advance_landmarks(&inboxes).await;
+        }
         let mut letters = BTreeMap::<String, u64>::new();
         for failures in inboxes.iter().flat_map(|inbox| &inbox.failures) {
             *letters.entry(failures.consumer.clone()).or_default() += failures.dead_letters;
@@ -70,7 +93,7 @@ impl Examiner for Doctor {
         let observed = observe_reading(&*self.admin, reading, inboxes).await;
         let verdict = judge(&observed, &examined);
         // The store's outage has its own alert.
-        let is_down = verdict.problems().any(|c| c.finding.check == "status");
+        let is_down = is_blocked || verdict.problems().any(|c| c.finding.check == "status");
         let mut round = Round::default();
         round.is_blind = is_down;
         for check in &verdict.checks {
@@ -78,7 +101,11 @@ impl Examiner for Doctor {
             round.set_level(name, level(check.state));
             if let Some(kind) = kind(check, is_down) {
                 let text = (self.adapt_text)(&format!("{text}. Hint: {cure}"));
-                let letters = check.consumer.as_ref().and_then(|name| letters.get(name));
+                let letters = check
+                    .consumer
+                    .as_ref()
+                    .filter(|_| name == "dead_letters")
+                    .and_then(|name| letters.get(name));
                 round.add(
                     (name, kind, cause(check)),
                     text,
@@ -91,6 +118,34 @@ impl Examiner for Doctor {
 }
 
 impl Doctor {
+    async fn advance_landmarks(&self, observed: &[ObservedInbox]) {
+        // A landmark may be in the inbox that could not be read.
+        if observed
+            .iter()
+            .any(|inbox| inbox.error.is_some() && !inbox.is_partial)
+        {
+            return;
+        }
+        let mut consumers = BTreeMap::<_, Vec<_>>::new();
+        for (watching, inbox) in self.inboxes.iter().zip(observed) {
+            let Some(port) = watching.consumers.port().await else {
+                continue;
+            };
+            for status in &inbox.standings {
+                consumers
+                    .entry(status.consumer.clone())
+                    .or_default()
+                    .push(port.clone());
+            }
+        }
+        let advance = advance_landmarks(&*self.admin, &consumers);
+        if !consumers.is_empty()
+            && let Ok(Err(error)) = tokio::time::timeout(INBOX_TIMEOUT, advance).await
+        {
+            tracing::warn!(target: logger::CONSUMERS, %error, "cannot check for a restored inbox");
+        }
+    }
+
     async fn findings(&self) -> Vec<Finding> {
         let mut findings = self.admin.doctor().await.unwrap_or_else(|error| {
             let hint = "check the store's server and login";
@@ -109,7 +164,7 @@ fn kind(check: &Check, is_down: bool) -> Option<AlertKind> {
         (_, State::Ok) => None,
         ("consumers", State::Unknown) if !is_down => Some(AlertKind::Unapplied),
         (name, _) if ALERTED_ELSEWHERE.contains(&name) => None,
-        ("dead_letters", _) => Some(AlertKind::Unapplied),
+        ("dead_letters" | "restored", _) => Some(AlertKind::Unapplied),
         ("disk", State::Warning) | (_, State::Error) => Some(AlertKind::Stopped),
         (_, State::Unknown) if !is_down => Some(AlertKind::Stopped),
         _ => None,

@@ -74,6 +74,7 @@ metrics_table! {
     UNAPPLIED = "outbox_relay_consumer_unapplied_seconds", "gauge", &["consumer"], "Consumer lag: age of the oldest unapplied message, or time since a silent consumer's last report; 0 if everything is applied.";
     WAITING = "outbox_relay_consumer_waiting", "gauge", &["consumer"], "Messages waiting for a consumer: those in its queue, and those at a broker that reports their number.";
     NEAR_EXHAUSTION = "outbox_relay_consumer_near_exhaustion", "gauge", &["consumer"], "Messages that a consumer will soon dead-letter: they have used three quarters of their attempts, and one has been failing for a minute.";
+    SILENT = "outbox_relay_consumer_silent_seconds", "gauge", &["consumer"], "Time since the last report of any process of a consumer; 0 if that is under 30 s.";
     UNAVAILABLE = "outbox_relay_consumer_unavailable_seconds", "gauge", &["consumer"], "The longest that a consumer's handler has reported a message as unavailable; 0 if it reports none.";
     CHECK_STATE = "outbox_relay_check_state", "gauge", &["check"], "Result of a check of `outbox doctor`: 0 passed, 1 warning, 2 unknown, 3 error; one relay reports it for all.";
     TIMERS_FIRED = "outbox_relay_timers_fired_total", "counter", &[], "Timers whose message this relay has enqueued.";

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use outbox_core::{AlertKind, ConsumerHealth, ConsumerStatus, Reconciled, Schedule};
+use outbox_core::{AlertKind, ConsumerHealth, ConsumerStatus, InboxAdmin, Reconciled, Schedule};
 use outbox_operations::verdict::ObservedInbox;
 
 /// The source of the checks.
@@ -47,6 +47,11 @@ pub trait Consumers: Send + Sync {
     /// The consumers that have problems besides their lag. Errors and cancellation are as above.
     async fn health(&self) -> Result<Vec<ConsumerHealth>, String> {
         Ok(Vec::new())
+    }
+
+    /// Returns the inbox itself. Without it, failing or stuck handlers and restores fire no alert.
+    async fn port(&self) -> Option<Arc<dyn InboxAdmin>> {
+        None
     }
 
     /// Reads the inbox for the relay's checks, within `timeout`. By default they leave it out.

@@ -392,6 +392,27 @@ async fn a_consumer_that_does_not_apply_what_was_sent_is_told_of_by_one_relay() 
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_consumer_that_is_down_is_alerted_long_before_one_that_lags() {
+    let (bed, inbox) = (
+        Bed::new(ScriptedBroker::plain()),
+        Arc::new(Inbox::default()),
+    );
+    let mut options = bed.options("a");
+    options.watching = vec![Watching {
+        consumers: inbox.clone(),
+        unapplied_after: Duration::from_secs(1_200),
+    }];
+    let relay = bed.start_with(options);
+    for (silent, alerts) in [(0.0, 0), (119.0, 0), (120.0, 1)] {
+        let status = ConsumerStatus::new("billing".to_owned(), silent, Some(900.0));
+        *inbox.0.lock().expect("unpoisoned") = Some(status);
+        pass(AN_INTERVAL).await;
+        assert_eq!(firing(&bed, AlertKind::Unapplied).len(), alerts, "{silent}");
+    }
+    relay.stop().await;
+}
+
 /// For an operator who can reach the store, but not the relay.
 #[tokio::test(start_paused = true)]
 async fn the_store_is_told_how_each_destination_does_and_only_when_that_changes() {

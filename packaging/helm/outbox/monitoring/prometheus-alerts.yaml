@@ -405,6 +405,21 @@ groups:
             {{ $value | humanizeDuration }} ago. Lost messages would go unnoticed.
           runbook_url: docs/operations/runbooks.md#reconciliation-is-overdue
 
+      - alert: OutboxConsumerDown
+        expr: |
+          max by (cluster, namespace, job, consumer) (
+            outbox_relay_consumer_silent_seconds{job=~".*outbox.*"}
+          ) > 60
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: A consumer is down
+          description: >-
+            No process of consumer {{ $labels.consumer }} has reported for
+            {{ $value | humanizeDuration }}.
+          runbook_url: docs/operations/runbooks.md#a-consumer-is-lagging-or-silent
+
       - alert: OutboxConsumerLagging
         expr: |
           max by (cluster, namespace, job, consumer) (
