@@ -9,8 +9,8 @@ use crate::config::DestinationFlags;
 pub struct Init {
     #[command(flatten)]
     pub destination: OneDestination,
-    /// Deliver to this consumer through the database, without a broker; short for --broker
-    /// inbox:NAME
+    /// Deliver to this consumer through the database, without a broker (inbox:NAME). An existing
+    /// file gains a destination for it
     #[arg(long, value_name = "NAME", conflicts_with = "broker")]
     pub consumer: Option<String>,
     /// Let this database login enqueue and consume; repeatable [default on PostgreSQL: the login of

@@ -77,6 +77,10 @@ async fn owner_without_createrole_works_at_once_and_one_script_admits_other_logi
     assert!(!format!("{ran:?}{file}").contains("hunter2"), "{ran:?}");
     execute(&url, ENQUEUE_AND_CONSUME).await.expect("allowed");
     relay_through(&place, &url, 1);
+    for command in ["init", "status"] {
+        let ran = place.run_with(&[("DATABASE_URL", &url)], &[command]);
+        assert!(!ran.ended_with(0).stdout.contains("create role"), "{ran:?}");
+    }
 
     init(&Place::new(), database.url(), &[])
         .ended_with(REFUSED)

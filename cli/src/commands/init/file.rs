@@ -10,6 +10,7 @@ use serde::Serialize;
 use tempfile::NamedTempFile;
 use toml::Value;
 
+use super::consumer::Addition;
 use crate::config::{
     DEFAULT_NAME, DestinationFlags, DestinationSettings, Overrides, Secret, Settings, StoreSettings,
 };
@@ -28,6 +29,7 @@ const WEBHOOK_RETRY: &str = "# A message that the receiver keeps rejecting uses 
 pub enum Action {
     Created,
     Replaced,
+    Extended,
     Unchanged,
 }
 
@@ -46,14 +48,19 @@ pub struct Written {
 pub struct Plan {
     pub settings: Settings,
     pub path: PathBuf,
+    pub addition: Option<Addition>,
     action: Action,
     /// The variables, without flags other than `--store NAME`: what a later `outbox relay` sees.
     environment: Overrides,
 }
 
 impl Plan {
-    /// Keeps a file that agrees with the flags. Changes nothing.
-    pub fn new(overrides: &Overrides, force: bool) -> Result<Self, Problem> {
+    /// Keeps a file that agrees with the flags, or that only lacks `consumer`. Changes nothing.
+    pub fn new(
+        overrides: &Overrides,
+        consumer: Option<&str>,
+        force: bool,
+    ) -> Result<Self, Problem> {
         let path = overrides.path();
         let environment = Overrides {
             flags: overrides.flags.iter().filter(selects).cloned().collect(),
@@ -63,6 +70,7 @@ impl Plan {
         let plan = |settings, action| Self {
             settings,
             path: path.clone(),
+            addition: None,
             action,
             environment: environment.clone(),
         };
@@ -77,7 +85,19 @@ impl Plan {
             let conflict = match Settings::load(&environment) {
                 Ok(existing) => match difference(&existing, overrides, wanted)? {
                     None => return Ok(plan(existing, Action::Unchanged)),
-                    Some(difference) => format!("it exists, and {difference}"),
+                    Some(difference) => {
+                        let consumer = consumer.filter(|_| !force);
+                        if let Some(addition) =
+                            consumer.and_then(|name| addition(name, &existing, overrides))
+                        {
+                            let plan = plan(addition.preview(&environment)?, Action::Extended);
+                            return Ok(Self {
+                                addition: Some(addition),
+                                ..plan
+                            });
+                        }
+                        format!("it exists, and {difference}")
+                    }
                 },
                 Err(problem) => format!("it exists, and init failed to {}", problem.text),
             };
@@ -106,7 +126,7 @@ impl Plan {
     }
 
     pub fn keeps_file(&self) -> bool {
-        self.action == Action::Unchanged
+        matches!(self.action, Action::Unchanged | Action::Extended)
     }
 
     /// Writes the file and its secrets, unless the existing file is kept.
@@ -117,7 +137,11 @@ impl Plan {
             variables: Vec::new(),
             secret_files: Vec::new(),
         };
-        if !self.keeps_file() {
+        if let Some(addition) = &self.addition {
+            addition
+                .append(&self.path)
+                .map_err(|e| unwritable(&self.path, &e))?;
+        } else if !self.keeps_file() {
             let text = self.text(&mut written)?;
             let replace = self.action == Action::Replaced;
             save(&self.path, &text, 0o644, replace).map_err(|e| unwritable(&self.path, &e))?;
@@ -224,14 +248,8 @@ fn difference(
     wanted: impl Fn() -> Result<Settings, Problem>,
 ) -> Result<Option<String>, Problem> {
     let differs = |flag: &str| Ok(Some(format!("{flag} differs from its setting")));
-    for (flag, key, text) in overrides.flags.iter().filter(|flag| !selects(flag)) {
-        let value = match *key {
-            "store.url" => existing.store.url.expose(),
-            _ => &existing.store.schema,
-        };
-        if value != text {
-            return differs(flag);
-        }
+    if let Some(flag) = other_store(existing, overrides) {
+        return differs(flag);
     }
     if existing.has_default_destination {
         return Ok(Some("it has no [[destination]]".to_owned()));
@@ -254,6 +272,26 @@ fn difference(
         }
     }
     Ok(None)
+}
+
+/// Returns the flag that names another store than the existing file.
+fn other_store(existing: &Settings, overrides: &Overrides) -> Option<&'static str> {
+    let mut flags = overrides.flags.iter().filter(|flag| !selects(flag));
+    let differing = flags.find(|(_, key, text)| match *key {
+        "store.url" => existing.store.url.expose() != text,
+        _ => existing.store.schema != *text,
+    });
+    differing.map(|(flag, ..)| *flag)
+}
+
+/// A file's first destination would replace the default one, or the one that variables define.
+fn addition(consumer: &str, existing: &Settings, overrides: &Overrides) -> Option<Addition> {
+    let is_implied = existing.has_default_destination
+        || existing
+            .origins
+            .contains_key(&format!("destination.{DEFAULT_NAME}.broker"));
+    let addition = Addition::new(consumer, overrides.destinations.topics.as_deref(), existing);
+    addition.filter(|_| !is_implied && other_store(existing, overrides).is_none())
 }
 
 /// Returns whether a flag is `--store NAME`, which selects a store of the file and changes nothing.

@@ -2,6 +2,7 @@
 //!
 //! Every check comes before the first change, and every step can be repeated.
 
+mod consumer;
 mod file;
 mod report;
 mod roles;
@@ -30,7 +31,11 @@ const BROKER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs the command.
 pub async fn run(args: &Init, output: Output) -> Result<Exit, Problem> {
-    let mut plan = Plan::new(&crate::invocation::overrides()?, args.force)?;
+    let mut plan = Plan::new(
+        &crate::invocation::overrides()?,
+        args.consumer.as_deref(),
+        args.force,
+    )?;
     plan.settings = crate::stores::select(&plan.settings).await?;
     if plan.settings.has_many_stores() {
         return Err(super::all_stores::needs_one_store("init"));
@@ -99,7 +104,10 @@ async fn set_up(
     if report.ready {
         let open = store.open(IfMissing::Create).await?;
         open.store.check().await?;
-        declare(plan, &*open.admin, args.force, &mut report.warnings).await?;
+        // The relay declares an added destination, so the user can still choose its start.
+        if plan.addition.is_none() || args.test_message.is_some() {
+            declare(plan, &*open.admin, args.force, &mut report.warnings).await?;
+        }
         if args.protect {
             let protected = open.admin.set_protected(true).await;
             protected.map_err(Problem::from).map_err(|mut problem| {

@@ -37,6 +37,9 @@ pub struct Report {
     next: String,
     #[serde(skip)]
     relay_command: String,
+    /// The destination that was added to an existing file.
+    #[serde(skip)]
+    added: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -68,6 +71,7 @@ impl Report {
             test_messages: Vec::new(),
             warnings: Vec::new(),
             next: String::new(),
+            added: plan.addition.as_ref().map(|added| added.name.clone()),
             relay_command: match plan.path == Path::new(DEFAULT_FILE) {
                 true => "outbox relay".to_owned(),
                 false => format!(
@@ -80,7 +84,10 @@ impl Report {
 
     /// Decides the next step and the exit status.
     pub fn finish(&mut self) -> Exit {
-        let relay = format!("start the relay with `{}`", self.relay_command);
+        let mut relay = format!("start the relay with `{}`", self.relay_command);
+        if self.added.is_some() {
+            relay += ", or send SIGHUP to the running ones";
+        }
         let script = "have a superuser run the script";
         let (next, exit) = if self.file.is_none() {
             (format!("{script}, then repeat this command"), Exit::Refused)
@@ -143,12 +150,20 @@ pub fn human(report: &Report) -> String {
     for note in notes {
         text += &format!("\n{note}\n");
     }
-    if let Some(script) = &report.superuser_script {
-        let why = match report.ready && !report.has_pending_grants() {
-            true => "Optional: other logins need the outbox roles, which this login cannot create.",
-            false => "This login lacks the privileges for these steps.",
-        };
-        text += &format!("\n{why}\n\n{script}");
+    if let Some(name) = report
+        .added
+        .as_ref()
+        .filter(|_| report.test_messages.is_empty())
+    {
+        text += &format!(
+            "\nDestination {name:?} will also get the earlier messages that the store retains. To \
+             skip them, first add `start = \"end\"` to it.\n"
+        );
+    }
+    // The roles are optional until another login needs one.
+    let is_needed = !report.ready || report.has_pending_grants();
+    if let Some(script) = report.superuser_script.as_ref().filter(|_| is_needed) {
+        text += &format!("\nThis login lacks the privileges for these steps.\n\n{script}");
     }
     format!("{text}\nNext: {}.", report.next)
 }
@@ -173,6 +188,7 @@ fn file(written: &Written) -> Vec<String> {
     let mut lines = vec![match written.action {
         Action::Created => format!("wrote {path}"),
         Action::Replaced => format!("replaced {path}"),
+        Action::Extended => format!("added a destination to {path}"),
         Action::Unchanged => format!("{path} is unchanged"),
     }];
     if !written.variables.is_empty() {
