@@ -58,10 +58,7 @@ nav:
       - operations/README.md
       - operations/dashboard.md
       - operations/monitoring.md
-      - operations/alerts.md
       - operations/runbooks.md
-      - operations/troubleshooting.md
-      - operations/doctor.md
       - operations/kubernetes.md
       - operations/roles.md
       - operations/migrations.md
@@ -130,11 +127,14 @@ plugins:
         internals/many-stores.md: README.md#internals
         internals/sharing.md: README.md#internals
         internals/timers.md: README.md#internals
+        operations/alerts.md: operations/monitoring.md
         operations/backups.md: operations/retention.md
         operations/blue-green.md: guides/postgres.md
         operations/connections.md: guides/postgres.md
+        operations/doctor.md: operations/monitoring.md
         operations/failover.md: guides/postgres.md
         operations/sizing.md: operations/README.md
+        operations/troubleshooting.md: operations/runbooks.md
         reference/cli-broker.md: reference/cli.md
         reference/cli-repair.md: reference/cli.md
         reference/supported.md: reference/guarantees.md

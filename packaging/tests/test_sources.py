@@ -60,18 +60,15 @@ def test_every_alert_links_to_a_runbook_that_names_it():
     for name, rule in rules().items():
         page, anchor = rule["annotations"]["runbook_url"].split("#")
         assert anchor in anchors(ROOT / page), name
-        sections = (ROOT / page).read_text().split("\n## ")[1:]
+        sections = (ROOT / page).read_text().split("\n### ")[1:]
         [section] = [s for s in sections if s.lower().replace(" ", "-").startswith(f"{anchor}\n")]
         assert f"`{name}`" in section
 
 
-def test_monitoring_page_lists_every_alert_with_its_severity_and_runbook():
+def test_monitoring_page_lists_every_alert_with_its_severity():
     page = (DOCS / "operations/monitoring.md").read_text()
-    listed = re.findall(r"^\| \[`(\w+)`\]\((.*?)\) \| (\w+) \|", page, re.MULTILINE)
-    assert [(name, f"docs/operations/{link}", severity) for name, link, severity in listed] == [
-        (name, rule["annotations"]["runbook_url"], rule["labels"]["severity"])
-        for name, rule in rules().items()
-    ]
+    listed = re.findall(r"^\| `(Outbox\w+)` \| (\w+) \|", page, re.MULTILINE)
+    assert listed == [(name, rule["labels"]["severity"]) for name, rule in rules().items()]
 
 
 def test_grafana_panels_have_unique_ids_and_do_not_overlap():

@@ -31,6 +31,11 @@ impl Week {
         let address = logged(&place, "serving Kafka's protocol addr=");
         let file = manual.split("```toml\n").nth(1).expect("a configuration");
         let file = file.split("```").next().unwrap_or_default();
+        // With further destinations, each relay leads one.
+        let (_, own) = file.split_once("\n\n").expect("a destination");
+        let more = ["products", "customers"]
+            .map(|name| own.replace("billing", name).replace("orders", name));
+        let file = file.to_owned() + &more.concat();
         place.write("outbox.toml", file.replace("127.0.0.1:9092", &address));
         let orders: String = (0..50).map(|n| format!("{{\"order\":{n}}}\n")).collect();
         place.write("orders.ndjson", orders);
@@ -48,7 +53,7 @@ impl Week {
     fn runbook(&mut self, name: &str) {
         let section = self
             .manual
-            .split("\n## ")
+            .split("\n### ")
             .find(|section| section.starts_with(name));
         let commands = section
             .expect(name)
@@ -66,7 +71,7 @@ impl Week {
                 }
                 "systemctl start outbox-broker" if self.broker.is_some() => {}
                 "systemctl start outbox-broker" => self.start_broker(),
-                "$EDITOR outbox.toml" => self.cover("ordres.*"),
+                "$EDITOR outbox.toml" => self.cover("ordres"),
                 _ => self.outbox(command),
             }
         }
@@ -122,8 +127,8 @@ impl Week {
     fn cover(&self, pattern: &str) {
         let path = self.place.path().join("outbox.toml");
         let file = std::fs::read_to_string(&path).expect("the file");
-        let covering = format!("[\"{pattern}\", \"orders.*\"]");
-        std::fs::write(path, file.replacen("[\"orders.*\"]", &covering, 1)).expect("written");
+        let covering = format!("[\"{pattern}\", \"orders\"]");
+        std::fs::write(path, file.replacen("[\"orders\"]", &covering, 1)).expect("written");
     }
 
     /// Waits until `is_so` holds for every destination.
@@ -140,14 +145,14 @@ impl Week {
         let alter = [
             "topic",
             "alter",
-            "orders.placed",
+            "orders",
             "--set",
             "max.message.bytes=1000",
         ];
         self.run(&alter, 0);
         let order = format!("{{\"note\":{:?}}}\n", "x".repeat(5_000));
         let file = self.place.write(file, order);
-        self.run(&["send", "--file", &file, "--topic", "orders.placed"], 0);
+        self.run(&["send", "--file", &file, "--topic", "orders"], 0);
         self.wait("it is dead", |d| d["name"] != "billing" || d["dead"] == 1);
     }
 }
@@ -163,20 +168,17 @@ async fn an_operators_week_goes_as_the_manual_says() {
 
     week.relays.remove(0).kill();
     week.run(
-        &["send", "--file", "orders.ndjson", "--topic", "products.new"],
+        &["send", "--file", "orders.ndjson", "--topic", "products"],
         0,
     );
     week.wait("the other relay leads", |d| {
         all_sent(d) && d["lead"]["state"] == "running"
     });
-    week.runbook("A relay has crashed");
+    week.runbook("Relays are down");
 
     let broker = week.broker.take().expect("it runs");
     broker.terminate().ended_with(0);
-    week.run(
-        &["send", "--file", "orders.ndjson", "--topic", "orders.paid"],
-        0,
-    );
+    week.run(&["send", "--file", "orders.ndjson", "--topic", "orders"], 0);
     week.wait("an outage", |d| {
         d["name"] != "billing" || d["lead"]["state"] == "outage"
     });
@@ -187,23 +189,14 @@ async fn an_operators_week_goes_as_the_manual_says() {
     week.runbook("A message is dead");
     week.wait("the large order", all_sent);
 
-    week.run(
-        &[
-            "send",
-            "--file",
-            "orders.ndjson",
-            "--topic",
-            "ordres.placed",
-        ],
-        0,
-    );
+    week.run(&["send", "--file", "orders.ndjson", "--topic", "ordres"], 0);
     wait_for("they are counted", || {
         let unrouted = week.json(&["unrouted", "list"]);
         (unrouted["unrouted"][0]["count"] == 50).then_some(())
     });
     week.runbook("Messages match no destination");
     wait_for("the misspelt orders", || {
-        let tail = ["topic", "describe", "ordres.placed"];
+        let tail = ["topic", "describe", "ordres"];
         let variables = [("DATABASE_URL", &*week.url)];
         (week.place.run_with(&variables, &tail).code == Some(0)).then_some(())
     });

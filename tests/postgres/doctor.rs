@@ -258,14 +258,17 @@ async fn a_half_detached_partition_is_found() {
     );
 }
 
-/// The table of checks in `docs/operations/doctor.md`: names in backticks at the start of a row.
+/// The table of checks in `docs/operations/monitoring.md`: names in backticks at the start of a row.
 #[tokio::test]
 async fn the_handbook_lists_every_check() {
     let stage = Stage::new().await;
     let findings = stage.store.doctor().await.expect("doctor");
     let checks: BTreeSet<_> = findings.into_iter().map(|f| f.check).collect();
-    let handbook = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operations/doctor.md");
-    let handbook = std::fs::read_to_string(handbook).expect("docs/operations/doctor.md");
+    let handbook = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../docs/operations/monitoring.md"
+    );
+    let handbook = std::fs::read_to_string(handbook).expect("docs/operations/monitoring.md");
     let listed: BTreeSet<_> = handbook
         .lines()
         .filter_map(|line| line.strip_prefix("| `")?.split_once("` | "))
