@@ -49,7 +49,12 @@ pub(super) fn run(run: &Run<'_>, job: &Job<'_>) -> Result<Ran> {
         let (variable, server) = match server {
             Server::MySql => {
                 command.env("OUTBOX_TEST_MYSQL_CLIENT", Flavor::MYSQL.client()?);
-                ("OUTBOX_TEST_MYSQL_URL", mysql::start(Flavor::MYSQL, &[])?)
+                // It shows who holds a lock, and is on by default.
+                let options = ["--performance-schema=ON"];
+                (
+                    "OUTBOX_TEST_MYSQL_URL",
+                    mysql::start(Flavor::MYSQL, &options)?,
+                )
             }
             Server::Kafka => ("OUTBOX_TEST_KAFKA_URL", kafka::start_with(&[])?),
             Server::RabbitMq => ("OUTBOX_TEST_RABBITMQ_URL", rabbitmq::start_newest()?),
