@@ -57,7 +57,7 @@ def rows(url: str, query: str) -> list[tuple[object, ...]]:
     login = {"user": at.username, "password": at.password or "", "database": at.path[1:]}
     with pymysql.connect(host=at.hostname, port=at.port, **login) as connection:
         cursor = connection.cursor()
-        cursor.execute(query.replace("outbox.", "outbox_"))
+        cursor.execute(query.replace("outbox.", "outbox_").replace("m.key", "message_key"))
         return list(cursor.fetchall())
 
 

@@ -44,8 +44,10 @@ POSTGRES_SETTINGS = "select current_setting('search_path'), current_setting('loc
 @pytest.fixture
 def alembic(python, empty, tmp_path):  # noqa: F811
     """Runs a command in a project with the manual's revision and a later one."""
-    configure = documented("include_object")
-    if not empty.is_mysql:
+    configure, revision = documented("include_object"), documented("def upgrade")
+    if empty.is_mysql:
+        revision = re.sub(r"version=\d+\)  # On MySQL: (\d+)", r"version=\1)", revision)
+    else:
         configure = configure.replace("configure(", "configure(include_schemas=True, ")
     url = re.sub(r"^\w+", "mysql+pymysql" if empty.is_mysql else "postgresql+psycopg", empty.url)
     settings = MYSQL_SETTINGS if empty.is_mysql else POSTGRES_SETTINGS
@@ -53,7 +55,7 @@ def alembic(python, empty, tmp_path):  # noqa: F811
     files = {
         "alembic.ini": "[alembic]\nscript_location = .\n",
         "env.py": ENV.format(url=url, configure=configure, settings=settings),
-        "versions/a.py": 'revision, down_revision = "a", None\n' + documented("def upgrade"),
+        "versions/a.py": 'revision, down_revision = "a", None\n' + revision,
         "versions/b.py": COUPONS,
     }
     for name, text in files.items():

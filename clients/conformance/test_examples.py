@@ -1,14 +1,17 @@
 """The five services in examples/ behave alike, and the quickstarts are cut from them."""
 
 import functools
+import os
 import re
 from pathlib import Path
 
 import pytest
 
 from brokers import Kafka
+from pages import blocks
+from python_project import EmptyMySql
 from shop import EXAMPLES, check_shop, install_outside, rows, sources
-from support import CLIENTS, DOWNLOADS, ROOT, build, run, unique
+from support import CLIENTS, DOWNLOADS, ROOT, build, run, unique, variable
 from test_packages import BROKER_LIBRARIES, orders, owner_url, repository  # noqa: F401
 
 QUICKSTARTS = EXAMPLES | {"mysql": EXAMPLES["python"]}
@@ -38,6 +41,35 @@ def test_example_runs_without_a_broker_and_then_on_kafka(
     check_shop(example, owner_url, BROKER_URL=topic.url)
     assert topic.unacknowledged(unique("nobody")) == 1
     assert rows(owner_url, "select count(*) from invoices") == [(2,)]
+
+
+@pytest.mark.xdist_group("python")
+@pytest.mark.parametrize("language", ["python"])
+def test_example_runs_on_mysql(language: str, request: pytest.FixtureRequest) -> None:
+    database, example = EmptyMySql(), install(language)
+    request.addfinalizer(database.drop)
+    database.execute(f"create user {database.name}")
+    request.addfinalizer(lambda: database.execute(f"drop user {database.name}"))
+    database.execute(f"grant all privileges on {database.name}.* to {database.name}")
+    url = re.sub("//.*@", f"//{database.name}@", database.url)
+    check_shop(example, url)
+    run("./service", "test", cwd=example, DATABASE_URL=url)
+
+
+@pytest.mark.xdist_group("python")
+@pytest.mark.parametrize("language", ["python"])
+def test_example_gets_its_destinations_from_the_quickstarts_commands(
+    language: str,
+    owner_url: str,  # noqa: F811
+    tmp_path: Path,
+) -> None:
+    run("./service", "migrate", cwd=install(language), DATABASE_URL=owner_url)
+    [steps] = [one for one in blocks(f"docs/quickstart/{language}.md", "sh") if "init" in one]
+    path = f"{Path(variable('OUTBOX_TEST_BINARY')).parent}:{os.environ['PATH']}"
+    rows(owner_url, "select outbox.enqueue('orders', '{}')")
+    run("bash", "-ec", f"{steps.strip()} --once", cwd=tmp_path, PATH=path, DATABASE_URL=owner_url)
+    queued = rows(owner_url, "select consumer from outbox.inbox_deferred order by 1")
+    assert queued == [("billing",), ("receipts",)]
 
 
 def test_example_passes_its_own_test_and_leaves_no_message(

@@ -114,8 +114,8 @@ def test_test_case_sees_its_messages_and_rolls_them_back(observer, name):
     assert (result.testsRun, result.errors, result.failures, committed) == (1, [], [], [])
 
 
-def test_quickstart_code_enqueues_an_order():
-    page = (Path(__file__).parents[3] / "docs/quickstart/python.md").read_text("utf-8")
+def test_documented_code_enqueues_an_order():
+    page = (Path(__file__).parents[3] / "docs/clients/python.md").read_text("utf-8")
     [code] = [b for b in re.findall(r"```python\n(.*?)```", page, re.S) if "atomic" in b]
     with capture(connection) as sent:
         exec(code, {})

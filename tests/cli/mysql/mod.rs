@@ -1,7 +1,6 @@
 //! The commands on MySQL and MariaDB.
 
 mod journey;
-mod quickstart;
 mod setup;
 
 use std::io::Write;
