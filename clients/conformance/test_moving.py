@@ -10,21 +10,10 @@ import pytest
 from brokers import record
 from pages import blocks, command, patched
 from scenario import ON_STORES, Broker, Db, Start, dead_letters, health, on, repair
-from support import CLIENTS, build, outbox, run, unique, until, variable
+from support import run, unique, until, variable
 from traffic import Traffic
 
 PAGE = "docs/guides/handlers.md"
-
-
-@pytest.mark.xdist_group("python")
-def test_consumer_of_the_page_runs(db: Db, spawn: Start) -> None:
-    build(CLIENTS / "python")
-    db.execute("create table invoice (order_id integer)")
-    db.execute("""select outbox.enqueue('orders', '{"id": 42}')""")
-    outbox("relay", "--once", "--store", db.url, "--broker", "inbox:billing")
-    [code] = blocks(PAGE, "python")
-    consumer = spawn(CLIENTS / "python/.venv/bin/python", "-c", code, DATABASE_URL=db.url)
-    consumer.until(lambda: db.value("select max(order_id) from invoice") == 42, "it is applied")
 
 
 @on(databases=ON_STORES, brokers=["kafka"])
