@@ -52,7 +52,13 @@ def empty(request: pytest.FixtureRequest) -> Iterator[Database | EmptyMySql]:
 
 
 @pytest.fixture
-def goose(empty: Database | EmptyMySql, recipe: str, tmp_path: Path) -> Goose:
+def since() -> int:
+    """The schema version that the project has."""
+    return 0
+
+
+@pytest.fixture
+def goose(empty: Database | EmptyMySql, recipe: str, since: int, tmp_path: Path) -> Goose:
     """Runs a goose command in a project that has the recipe and a later migration."""
     is_mysql = isinstance(empty, EmptyMySql)
     migrations, added = tmp_path / "migrations", {}
@@ -60,13 +66,14 @@ def goose(empty: Database | EmptyMySql, recipe: str, tmp_path: Path) -> Goose:
     (migrations / "00003_coupons.sql").write_text(COUPONS)
     block = re.search(f"```{recipe}\n(.*?)```", MANUAL, re.DOTALL)[1]
     if recipe == "sh":
-        command, _, file = block.strip().partition(" > ")
+        command, _, file = block.strip().replace("--from 0", f"--from {since}").partition(" > ")
         printed = outbox(*command.split()[1:], *["--mysql"] * is_mysql)
         (tmp_path / file).write_text(printed)
     else:
         file = migrations / "00002_outbox.go"
         code = block.replace("package migrations", "package main")
-        file.write_text(code.replace("sqloutbox", "mysqloutbox") if is_mysql else code)
+        on_mysql = code.replace("sqloutbox", "mysqloutbox").replace(", 30)", ", 6)")
+        file.write_text(on_mysql if is_mysql else code)
         added[str(MODULE / file.name)] = str(file)
     overlay, binary = tmp_path / "overlay.json", tmp_path / "goose"
     overlay.write_text(json.dumps({"Replace": added}))
@@ -120,7 +127,7 @@ def install_old_schema(database: Database | EmptyMySql, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("recipe", ["sh", "go"])
-@pytest.mark.parametrize("empty", ["postgres", "mysql"], indirect=True)
+@pytest.mark.parametrize("empty, since", [("postgres", 27), ("mysql", 3)], indirect=["empty"])
 def test_recipe_upgrades(empty: Database | EmptyMySql, goose: Goose, tmp_path: Path) -> None:
     install_old_schema(empty, tmp_path)
     table = "outbox_migrations" if isinstance(empty, EmptyMySql) else "outbox._additive_migrations"
