@@ -82,7 +82,7 @@ def test_message_is_retried_although_its_trace_cannot_be_stored(
 
 
 def test_report_has_running_handlers_and_the_totals_of_each_type(
-    db: Db, broker: Broker, consume: Start, service: Service
+    runtime: str, db: Db, broker: Broker, consume: Start, service: Service
 ) -> None:
     stuck = service.record("private-key", 0)
     paid = [record("a", 0, sleep_ms=30), record("a", 1, result="fail", times=1)]
@@ -97,7 +97,8 @@ def test_report_has_running_handlers_and_the_totals_of_each_type(
     consumer.until(lambda: report(db)["running"] == 1, "one handler is left")
     seen, total = report(db), totals("paid")
     assert seen["source"] == type(broker).__name__.lower()
-    assert (seen["topics"], seen["workers"]) == ([broker.source], 4)
+    has_pattern = runtime.startswith("rust") and seen["source"] != "kafka"
+    assert (seen["topics"], seen["workers"]) == (["*" if has_pattern else broker.source], 4)
     assert [(one["id"], one["type"]) for one in seen["oldest"]] == [(str(stuck.id), ODD_TYPE)]
     assert (total["topic"], total["failed"]) == (broker.source, 1)
     assert total["total_ms"] >= total["max_ms"] >= 25
@@ -140,15 +141,23 @@ def test_paused_consumer_starts_no_handler_until_it_is_resumed(
 
 
 @on(brokers=["inbox"])
-def test_warning_of_the_database_is_logged_once(db: Db, broker: Inbox, consume: Start) -> None:
+def test_warning_of_the_database_is_logged_once(
+    runtime: str, db: Db, broker: Inbox, consume: Start
+) -> None:
     broker.publish([typed(broker, "order.paid", record("k", 0))])
     consumer = consume(SOURCE="another_topic")
+    words = broker.source
+    if runtime.startswith("rust"):
+        # It subscribes to its handlers' patterns, so it cannot handle an unlisted topic.
+        consumer.until(lambda: report(db).get("sequence"), "it has had a response")
+        db.execute("update outbox.inbox_run set sequence = 1")
+        words = "went back in time"
 
     def warnings() -> list[str]:
         lines = consumer.output().splitlines()
-        return [line for line in lines if broker.source in line and "Hint:" in line]
+        return [line for line in lines if words in line and "Hint:" in line]
 
-    consumer.until(warnings, "it warns about the topic that it would not read from Kafka")
+    consumer.until(warnings, "it logs the warning")
     for _ in range(3):
         until_reported(db, consumer)
     assert len(warnings()) == 1
