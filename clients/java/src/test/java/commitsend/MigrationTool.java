@@ -23,6 +23,9 @@ import liquibase.resource.ClassLoaderResourceAccessor;
 import liquibase.resource.CompositeResourceAccessor;
 import liquibase.resource.DirectoryResourceAccessor;
 import org.flywaydb.core.Flyway;
+import org.flywaydb.core.api.migration.BaseJavaMigration;
+import org.flywaydb.core.api.migration.Context;
+import org.flywaydb.core.api.migration.JavaMigration;
 
 /** An application's migrations in a directory, with the outbox's as the manual describes it. */
 abstract class MigrationTool {
@@ -41,6 +44,8 @@ abstract class MigrationTool {
 
   abstract void migrate(DataSource pool) throws Exception;
 
+  abstract void useVersion() throws IOException;
+
   abstract void validate(DataSource pool) throws Exception;
 
   abstract void reset(DataSource pool) throws Exception;
@@ -50,10 +55,17 @@ abstract class MigrationTool {
         .formatted(id, server.settings());
   }
 
-  void print(String tool, String file) throws Exception {
+  void print(String tool, String file, int from) throws Exception {
     var command =
         new ArrayList<>(
-            List.of(System.getenv("OUTBOX_TEST_BINARY"), "migrate", "--print", "--tool", tool));
+            List.of(
+                System.getenv("OUTBOX_TEST_BINARY"),
+                "migrate",
+                "--print",
+                "--tool",
+                tool,
+                "--from",
+                "" + from));
     if (server == Server.MYSQL) {
       command.add("--mysql");
     }
@@ -80,6 +92,7 @@ abstract class MigrationTool {
 
   static final class WithFlyway extends MigrationTool {
     private final Map<String, String> settings = new HashMap<>();
+    private JavaMigration[] migrations = {};
 
     WithFlyway(Server server, Path directory, boolean printed) throws Exception {
       super(server, directory);
@@ -90,7 +103,7 @@ abstract class MigrationTool {
               .replace("classpath:db/migration", "filesystem:" + directory)
               .replace("{vendor}", server == Server.MYSQL ? "mysql" : "postgresql"));
       if (printed) {
-        print("flyway", "V2__outbox.sql");
+        print("flyway", "V2__outbox.sql", 0);
       }
     }
 
@@ -99,8 +112,23 @@ abstract class MigrationTool {
       settings.put("flyway.baselineVersion", property("spring.flyway.baseline-version"));
     }
 
+    /** Replaces the jar's migration by one call with a version, as the example has it. */
+    @Override
+    void useVersion() {
+      settings.put("flyway.locations", "filesystem:" + directory);
+      migrations = new JavaMigration[] {new V2__Outbox()};
+    }
+
+    private final class V2__Outbox extends BaseJavaMigration {
+      @Override
+      public void migrate(Context context) throws Exception {
+        new Outbox().migrate(context.getConnection(), server == Server.MYSQL ? 6 : 30);
+      }
+    }
+
     private Flyway load(DataSource pool) {
       return Flyway.configure()
+          .javaMigrations(migrations)
           .configuration(settings)
           .dataSource(pool)
           .cleanDisabled(false)
@@ -131,7 +159,7 @@ abstract class MigrationTool {
     WithLiquibase(Server server, Path directory, boolean printed) throws Exception {
       super(server, directory);
       if (printed) {
-        print("liquibase", "outbox.sql");
+        print("liquibase", "outbox.sql", 0);
       }
       Files.writeString(
           directory.resolve("changelog.xml"),
@@ -146,6 +174,19 @@ abstract class MigrationTool {
           </databaseChangeLog>
           """
               .formatted(printed ? "<include file=\"outbox.sql\"/>" : manual("xml")));
+    }
+
+    /** Replaces the jar's changelog by the manual's change with a version. */
+    @Override
+    void useVersion() throws IOException {
+      String change = manual("yaml");
+      Files.writeString(
+          directory.resolve("outbox.yaml"),
+          server == Server.MYSQL ? change.replaceAll("version: \\d+", "version: 6") : change);
+      Path changelog = directory.resolve("changelog.xml");
+      Files.writeString(
+          changelog,
+          Files.readString(changelog).replace(manual("xml"), "<include file=\"outbox.yaml\"/>"));
     }
 
     @Override

@@ -49,6 +49,9 @@ class MigrationToolsTest {
   void flyway(Server server, boolean printed) throws Exception {
     var tool = new WithFlyway(server, directory, printed);
     installResetAndInstall(tool);
+    if (printed) {
+      tool.print("flyway", "V2__outbox.sql", oldVersion(server));
+    }
     DataSource old = withOldSchema(server);
     if (server == Server.MYSQL) {
       assertThrows(FlywayException.class, () -> tool.migrate(old));
@@ -66,7 +69,22 @@ class MigrationToolsTest {
     String diff = tool.diff(installResetAndInstall(tool));
     assertTrue(diff.contains("<createTable tableName=\"outbox_events\""), diff);
     assertFalse(diff.replace("outbox_events", "").contains("outbox"), diff);
+    if (printed) {
+      tool.print("liquibase", "outbox.sql", oldVersion(server));
+    }
     migrateAndCheck(tool, withOldSchema(server));
+  }
+
+  @Tag("long")
+  @ParameterizedTest
+  @CsvSource({"POSTGRES, false", "POSTGRES, true", "MYSQL, false", "MYSQL, true"})
+  void oneCallWithAVersionInstalls(Server server, boolean flyway) throws Exception {
+    MigrationTool tool =
+        flyway
+            ? new WithFlyway(server, directory, false)
+            : new WithLiquibase(server, directory, false);
+    tool.useVersion();
+    migrateAndCheck(tool, server.create());
   }
 
   @Test
@@ -76,6 +94,9 @@ class MigrationToolsTest {
         Connection connection = pool.getConnection()) {
       tool.migrate(pool);
       assertEquals(List.of("1", "2"), column(connection, "select id from databasechangelog"));
+      tool.useVersion();
+      tool.migrate(pool);
+      assertEquals(List.of("3"), column(connection, "select count(*) from databasechangelog"));
     }
   }
 
@@ -115,6 +136,10 @@ class MigrationToolsTest {
       List<String> settings = column(connection, "select settings from outbox_events order by id");
       assertEquals(settings.get(0), settings.get(1));
     }
+  }
+
+  private static int oldVersion(Server server) {
+    return server == Server.MYSQL ? 3 : 20;
   }
 
   private static DataSource withOldSchema(Server server) throws Exception {
