@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use clap::Parser;
 
-use crate::args::{Cli, Command, Config, Destination, GroupCommand};
+use crate::args::{Cli, Command, Config, Dead, Destination, GroupCommand};
 use crate::config::{DestinationFlags, Overrides, Settings};
 use crate::exit::{Exit, Problem};
 
@@ -162,9 +162,10 @@ impl Cli {
             unused: self.command.unused(),
             runs: self.command.runs(),
             optional: match self.command {
-                Command::Status(_) | Command::Lifecycle(_) | Command::Resend(_) => {
-                    &["destination", "inbox"]
-                }
+                Command::Status(_)
+                | Command::Lifecycle(_)
+                | Command::Resend(_)
+                | Command::Dead(Dead::Messages(_)) => &["destination", "inbox"],
                 Command::Doctor => &["inbox"],
                 Command::Erase(_) | Command::Dead(_) => &["destination"],
                 _ => &[],

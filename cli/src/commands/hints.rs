@@ -7,7 +7,7 @@ use crate::config::Settings;
 use crate::exit::Problem;
 
 /// Commands that a hint suggests for one store.
-const FOR_ONE_STORE: [&str; 23] = [
+const FOR_ONE_STORE: [&str; 24] = [
     "adopt",
     "audit",
     "capture",
@@ -25,6 +25,7 @@ const FOR_ONE_STORE: [&str; 23] = [
     "reconcile",
     "rerun",
     "resend",
+    "resume",
     "retry",
     "send",
     "show",
@@ -67,13 +68,11 @@ pub(super) fn in_problem(problem: Problem, settings: &Settings) -> Problem {
 }
 
 pub(super) fn in_finding(finding: &mut Finding, settings: &Settings) {
-    finding.cure = usable(&finding.cure, settings);
-    // The letters may be in an inbox that the stores share, which --store NAME leaves out.
-    if let Some(name) = &settings.store_name
-        && !super::watching::delivered_to(settings).is_empty()
-    {
-        let of_one = format!("`outbox dead letters --store {name}`");
-        finding.cure = finding.cure.replace(&of_one, "`outbox dead letters`");
+    // The consumer may be in an inbox that the stores share, of which --store NAME selects a part.
+    let may_be_shared = matches!(&*finding.check, "consumers" | "dead_letters")
+        && !super::lifecycle::other_databases(settings).is_empty();
+    if !may_be_shared {
+        finding.cure = usable(&finding.cure, settings);
     }
 }
 

@@ -96,8 +96,8 @@ pub async fn run(
     )
     .await?;
     output.emit(&report, |report| {
-        let text = summary(report) + "\n" + &text::human(&report.overview, &report.waiting);
-        hints::usable(&text, settings)
+        let tables = text::human(&report.overview, &report.waiting);
+        summary(report, settings) + "\n" + &hints::usable(&tables, settings)
     })?;
     Ok(Exit::Ok)
 }
@@ -148,12 +148,18 @@ pub(super) async fn report(
     })
 }
 
-fn summary(report: &Report) -> String {
+fn summary(report: &Report, settings: &Settings) -> String {
     let shown = report.problems.iter().take(PROBLEMS_SHOWN);
     let shown: String = shown.map(lines).collect();
     match report.problems.len() {
         0 => format!("{}: {}\n", word(report.state), report.headline),
         1..=PROBLEMS_SHOWN => shown,
-        all => format!("{shown}`outbox doctor` lists all {all} problems\n"),
+        all => {
+            shown
+                + &hints::usable(
+                    &format!("`outbox doctor` lists all {all} problems\n"),
+                    settings,
+                )
+        }
     }
 }

@@ -140,6 +140,9 @@ fn human(listed: &Listed, scope: &Scope<'_>) -> String {
         let others = thousands(listed.other_groups as u64);
         end += &format!("more groups: {others}. Hint: pass a name, a filter or --limit\n");
     }
+    if scope.start.admin.is_none() && scope.start.all.is_none() {
+        end += "No destination was read: this database has no outbox of this version\n";
+    }
     if listed.estimated {
         end += "Only the first 10,000 failures of a state were read. A repair covers all\n";
     }

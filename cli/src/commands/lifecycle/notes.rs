@@ -22,7 +22,7 @@ pub fn warn_of_order(reordered: u64, output: Output) {
 }
 
 /// Returns `2 retrying, 1 dead: ERROR` for a consumer that has failures.
-pub fn failures_of(consumer: &ConsumerOverview) -> Option<String> {
+fn failures_of(consumer: &ConsumerOverview) -> Option<String> {
     let counts = counts([consumer.retrying, consumer.postponed, consumer.dead])?;
     Some(match &consumer.error {
         Some(error) => format!("{counts}: {}", line(error)),
@@ -148,29 +148,35 @@ pub(in crate::commands) async fn warn_of_duplicates(
     if !consumers.is_empty() {
         ids = rerun::sample(admin, selection).await.unwrap_or_default();
     }
-    let mut skips_all = false;
+    let (ids, mut skipped) = (&ids, 0);
     for consumer in consumers {
-        if let Site::Consumer(inbox, name) = consumer.site
-            && let Ok(applied) =
-                (consumer.read(async { Ok(inbox.applied_among(name, &ids).await?) })).await
-            && !applied.is_empty()
-        {
-            skips_all = applied.len() == ids.len() && scope.fed_by(destination).is_some();
-            let is_named = matches!(selection, Selection::Ids(_));
-            start.output.note(&format!(
-                "Warning: consumer {name:?} has already applied {} of the {} checked, and will \
-                 skip them as duplicates. Hint: {} runs its handler again",
-                thousands(applied.len() as u64),
-                messages(ids.len() as u64),
-                scope.command(
-                    "rerun",
-                    name,
-                    if is_named { " ID…" } else { " --since TIME" }
-                )
-            ));
+        let Site::Consumer(inbox, name) = consumer.site else {
+            continue;
+        };
+        let counts = consumer.read(async {
+            let queued = inbox.queued_among(name, ids).await.unwrap_or_default();
+            Ok((inbox.applied_among(name, ids).await?.len(), queued.len()))
+        });
+        let (applied, queued) = counts.await.unwrap_or_default();
+        skipped += applied + queued;
+        let (rerun, retry) = match selection {
+            Selection::Ids(_) => (" ID…", " ID…"),
+            _ => (" --since TIME", " --all"),
+        };
+        let rerun = scope.command("rerun", name, rerun) + " runs its handler again";
+        let retry = scope.command("retry", name, retry) + " ends a backoff there";
+        for (count, how, hint) in [(applied, "applied", rerun), (queued, "queued", retry)] {
+            if count > 0 {
+                start.output.note(&format!(
+                    "Warning: consumer {name:?} has already {how} {} of the {} checked, and will \
+                     skip them as duplicates. Hint: {hint}",
+                    thousands(count as u64),
+                    messages(ids.len() as u64),
+                ));
+            }
         }
     }
-    skips_all
+    skipped >= ids.len().max(1) && scope.fed_by(destination).is_some()
 }
 
 /// Warns of the consumers that will skip resent messages, and of the order at other receivers.

@@ -8,8 +8,7 @@ use outbox_operations::failures::consumer_of;
 use outbox_operations::status::Overview;
 
 use super::Waiting;
-use crate::commands::lifecycle::notes::failures_of;
-use crate::output::{line, shell_word, table, thousands};
+use crate::output::{table, thousands};
 use crate::time::short;
 
 /// The processes and the event types that are shown of each consumer. `--json` has all.
@@ -25,7 +24,7 @@ struct Consumer<'a> {
     destinations: Vec<(&'a DestinationStatus, &'a Tally)>,
 }
 
-/// Returns the tables of the consumers, their processes and their types, and each one's error.
+/// Returns the tables of the consumers, their processes and their types.
 pub fn human(overview: &Overview, waiting: &Waiting) -> String {
     let all = consumers(overview, waiting);
     let rows = all.iter().map(|one| one.row(waiting.visited_by.is_some()));
@@ -47,7 +46,6 @@ pub fn human(overview: &Overview, waiting: &Waiting) -> String {
         "DESTINATION",
     ];
     let mut text = section(header, rows);
-    text.extend(all.iter().filter_map(Consumer::failing));
     let header = [
         "CONSUMER",
         "PROCESS",
@@ -114,7 +112,6 @@ fn sum(mut all: ConsumerOverview, one: ConsumerOverview) -> ConsumerOverview {
     all.blocked += one.blocked;
     all.dead += one.dead;
     all.estimated |= one.estimated;
-    all.error = all.error.or(one.error);
     all.paused_at = all.paused_at.or(one.paused_at);
     all.processes.extend(one.processes);
     all.warnings.extend(one.warnings);
@@ -209,15 +206,6 @@ impl Consumer<'_> {
             or_dash(lag.silent_seconds.map(|age| short(age as f64))),
             or_dash(Some(names.join(", "))),
         ]
-    }
-
-    fn failing(&self) -> Option<String> {
-        let (name, failures) = (self.name, failures_of(&self.queue)?);
-        Some(format!(
-            "\nFAILING: {name:?} has {failures}\n  Hint: `outbox failures {}` shows the stack \
-             traces and their repair\n",
-            line(&shell_word(name))
-        ))
     }
 
     /// A process with a stuck handler comes first.
