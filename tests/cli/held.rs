@@ -272,3 +272,35 @@ async fn bulk_selections_take_retrying_and_untried_messages_only_when_asked() {
         said.ended_with(exit).complained(complaint);
     }
 }
+
+#[test]
+fn the_consumers_verbs_also_repair_a_destination() {
+    let scene = Scene::new("sqlite:outbox.db");
+    scene.send(&[("a", "bad"), ("a", "EUR")]);
+    let relay = scene.place.start_logging(&["relay"], "relay.log");
+    let group = wait_for("one blocks the other", || {
+        let group = scene.json("failures --type orders")["groups"][0].clone();
+        (group["behind"] == 1).then_some(group)
+    });
+    assert_eq!(group["state"], "postponed");
+    let discard = format!("discard d --group {} --yes", text(&group["group"]));
+    assert_eq!(scene.json(&discard)["results"][0]["changed"], 1);
+    assert_eq!(scene.accepted(1)[0]["currency"], "EUR");
+    let id = text(&group["sample"]["id"]);
+    assert_eq!(
+        scene.json(&format!("show {id}"))["states"][0]["reason"],
+        "discarded"
+    );
+    let resend = scene.run(&format!("dead resend -d d {id} --dry-run"));
+    resend.ended_with(0).complained("order of a key");
+
+    scene.hook.lock().expect("the hook").is_down = true;
+    scene.send(&[("b", "USD")]);
+    wait_for("the pause is shown", || {
+        scene.run("failures").stdout.contains("503").then_some(())
+    });
+    scene.hook.lock().expect("the hook").is_down = false;
+    scene.json("retry d --all");
+    assert_eq!(scene.accepted(2)[1]["currency"], "USD");
+    relay.terminate().ended_with(0);
+}

@@ -299,6 +299,10 @@ macro_rules! on_each_server {
     )*};
 }
 
+// These come after the macro, which they use.
+mod failures;
+mod inboxes;
+
 on_each_server!(
     status_and_alerts_follow_the_consumer,
     letters_are_redriven_and_forgotten_without_a_broker,
