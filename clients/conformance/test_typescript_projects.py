@@ -1,4 +1,4 @@
-"""The TypeScript package in an application: its test runners, SQLite, types and the example."""
+"""The TypeScript package in an application: its test runners, SQLite, types and recipes."""
 
 import json
 import re
@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from node_project import PACKAGE, code_blocks, copy_package, install, link_packages
+from node_project import PACKAGE, code_blocks, copy_package, install
 from support import ROOT, run
 
 pytestmark = pytest.mark.xdist_group("typescript")
@@ -42,7 +42,9 @@ def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
     shared = [f"{name}@{own[name]}" for name in ("knex", "drizzle-orm", "pg")]
     # libsql has the API of better-sqlite3, and needs no compiler.
     sqlite = [f"@prisma/adapter-libsql@{own['prisma']}", "better-sqlite3@npm:libsql@0.5"]
-    tools = ["jest@30", "vitest@3", "zod@4"]
+    tools = ["jest@30", "vitest@3", "zod@4", "pg-promise@11", "typeorm-transactional@0.5"]
+    tools += ["@nestjs/common@11", "@nestjs/core@11", "rxjs@7", "nestjs-cls@6"]
+    tools += ["@nestjs-cls/transactional@3", "@nestjs-cls/transactional-adapter-typeorm@1"]
     install(project, "--legacy-peer-deps", *shared, *sqlite, *tools)
     copy_package(project / "node_modules/commitsend")
     manual = {
@@ -73,7 +75,7 @@ def test_fake_works_on_sqlite(project: Path) -> None:
     offline = {"CHECKPOINT_DISABLE": "1", "PRISMA_SCHEMA_ENGINE_BINARY": shutil.which("false")}
     prisma = PACKAGE / "node_modules/.bin/prisma"
     run(prisma, "generate", "--schema", "sqlite.prisma", cwd=project, **offline)
-    assert re.search(r"\bpass 3\b", run("node", "--test", "sqlite.mjs", cwd=project))
+    assert re.search(r"\bpass 5\b", run("node", "--test", "sqlite.mjs", cwd=project))
 
 
 def test_types_compile(project: Path) -> None:
@@ -81,8 +83,7 @@ def test_types_compile(project: Path) -> None:
     assert run(PACKAGE / "node_modules/.bin/tsc", *options, "types.mts", cwd=project) == ""
 
 
-def test_example_passes(db, tmp_path: Path) -> None:
-    shutil.copytree(ROOT / "examples/node/shop", tmp_path, dirs_exist_ok=True)
-    link_packages(tmp_path)
-    printed = run("node", "--test", "orders.test.mjs", cwd=tmp_path, DATABASE_URL=db.url)
-    assert re.search(r"\bpass 1\b", printed)
+def test_recipes_of_the_manual_write_once(project: Path, db) -> None:
+    variables = {"DATABASE_URL": db.url, "MANUAL": str(ROOT / "docs/clients/typescript.md")}
+    shutil.copy(PACKAGE / "test/source.mjs", project)
+    assert re.search(r"\bpass 3\b", run("node", "--test", "recipes.mjs", cwd=project, **variables))
