@@ -15,6 +15,13 @@ COMMITS = {"1.0.0": "d1a72aab", "1.1.0": "4e6f7fa2"}
 
 def install_released_schema(release: str, db: Db, directory: Path) -> None:
     """Replaces the outbox by the store that the release recorded."""
+    restore_release(release, db, directory)
+    if isinstance(db, MySql):
+        db.execute(f"grant execute on {db.name}.* to {db.name}")
+        db.create_effects()
+
+
+def restore_release(release: str, db: Db, directory: Path) -> None:
     kind = "mysql" if isinstance(db, MySql) else "postgres"
     dump = lzma.decompress((ROOT / f"tests/releases/{COMMITS[release]}/{kind}.sql.xz").read_bytes())
     script = directory / "released.sql"
@@ -23,7 +30,7 @@ def install_released_schema(release: str, db: Db, directory: Path) -> None:
         script.write_bytes(
             re.sub(rb"(?m)^(ALTER .* OWNER TO .*|GRANT .* TO shop);$", b"", database)
         )
-        db.execute("drop schema outbox cascade")
+        db.execute("drop schema if exists outbox cascade")
         run("psql", "--quiet", "--set=ON_ERROR_STOP=1", "--file", script, db.url)
         return
     script.write_bytes(re.sub(rb"DEFINER=`root`@`localhost`", b"", dump))
@@ -33,8 +40,6 @@ def install_released_schema(release: str, db: Db, directory: Path) -> None:
     login = ["-h", server.hostname, "-P", str(server.port), "-u", server.username, db.name]
     client = variable("OUTBOX_TEST_MYSQL_CLIENT")
     run(client, *login, "-e", f"source {script}", MYSQL_PWD=server.password or "")
-    db.execute(f"grant execute on {db.name}.* to {db.name}")
-    db.create_effects()
 
 
 def released_driver(release: str, runtime: str, directory: Path) -> list[str | Path]:
