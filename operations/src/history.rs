@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use crate::Error;
+use crate::verdict::ObservedInbox;
 
 /// The version of the stored JSON. Samples of another version are skipped.
 const VERSION: u32 = 1;
@@ -58,7 +59,7 @@ pub struct Figures {
     pub rate: f64,
     /// Messages that wait for the destination or the consumer.
     pub backlog: u64,
-    /// Dead messages of a destination.
+    /// Dead messages.
     pub dead: u64,
     /// Age of the oldest waiting message, in seconds.
     pub age: f64,
@@ -74,6 +75,9 @@ pub struct Figures {
     /// The consumer has not reported its backlog, so `backlog` means nothing.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub backlog_unknown: bool,
+    /// The consumer's inbox was not read, so `dead` means nothing.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub dead_unknown: bool,
 }
 
 impl Sample {
@@ -98,6 +102,7 @@ impl Sample {
                 age: c.behind_seconds.unwrap_or(0) as f64,
                 rate_unknown: rate.is_none(),
                 backlog_unknown: c.waiting.is_none(),
+                dead_unknown: true,
                 ..Figures::default()
             };
             (c.consumer.clone(), figures)
@@ -109,6 +114,20 @@ impl Sample {
             enqueued: tenths(enqueued),
             destinations: destinations.take(NAMES_MAX).collect(),
             consumers: consumers.take(NAMES_MAX).collect(),
+        }
+    }
+
+    /// Adds the dead messages of the consumers in `inboxes`, which a store's status lacks.
+    #[doc(hidden)]
+    pub fn add_dead_letters(&mut self, inboxes: &[ObservedInbox]) {
+        for (name, figures) in &mut self.consumers {
+            for inbox in inboxes.iter().filter(|inbox| inbox.error.is_none()) {
+                let own = inbox.failures.iter().find(|one| one.consumer == *name);
+                figures.dead += own.map_or(0, |own| own.dead_letters);
+                let mut bounded = inbox.overview.iter().filter(|one| one.estimated);
+                figures.dead_estimated |= bounded.any(|one| one.consumer == *name && one.dead > 0);
+                figures.dead_unknown &= !inbox.standings.iter().any(|one| one.consumer == *name);
+            }
         }
     }
 
@@ -131,6 +150,7 @@ impl Sample {
                 sum.dead_estimated |= one.dead_estimated;
                 sum.rate_unknown &= one.rate_unknown;
                 sum.backlog_unknown &= one.backlog_unknown;
+                sum.dead_unknown &= one.dead_unknown;
                 sum.rate += one.rate;
                 sum.backlog = sum.backlog.max(one.backlog);
                 sum.dead = sum.dead.max(one.dead);
