@@ -10,6 +10,7 @@ use crate::access::User;
 use crate::cache::Cached;
 use crate::causes::Causes;
 use crate::error::Problem;
+use crate::handlers::{self, Handlers};
 use crate::hiding::Hiding;
 use crate::jobs::Jobs;
 use crate::monitor::Monitor;
@@ -28,6 +29,7 @@ pub(crate) struct App {
     pub letter_hiding: Hiding,
     pub monitor: Monitor,
     pub causes: Cached<Causes>,
+    pub handlers: Cached<Handlers>,
     pub findings: Cached<Vec<outbox_core::Finding>>,
     pub jobs: Arc<Jobs>,
     queries: Semaphore,
@@ -40,14 +42,16 @@ impl App {
         services: Arc<dyn Services>,
         jobs: Arc<Jobs>,
     ) -> Self {
+        let hiding = Hiding::new(options.hidden_payloads.clone());
         Self {
-            hiding: Hiding::new(options.hidden_payloads.clone()),
-            letter_hiding: Hiding::of_records(&options.hidden_payloads, &*services),
+            letter_hiding: hiding.of_records(&*services),
+            hiding,
             options,
             admin,
             services,
             monitor: Monitor::default(),
             causes: Cached::default(),
+            handlers: Cached::default(),
             findings: Cached::default(),
             jobs,
             queries: Semaphore::new(QUERIES_MAX),
@@ -59,6 +63,7 @@ impl App {
         tokio::select! {
             never = monitor::run(self) => never,
             never = causes::run(self) => never,
+            never = handlers::run(self) => never,
             never = verdict::run(self) => never,
         }
     }
@@ -78,6 +83,7 @@ impl App {
     pub fn changed(&self) {
         self.monitor.snapshot.invalidate();
         self.causes.invalidate();
+        self.handlers.invalidate();
         self.findings.invalidate();
     }
 

@@ -54,10 +54,7 @@ pub(crate) struct Cause {
 impl Causes {
     pub fn find(&self, id: &str) -> Result<&Cause, Problem> {
         let found = self.groups.iter().find(|cause| cause.id == id);
-        found.ok_or_else(|| {
-            let text = "No message has this cause now. They may have been delivered or discarded.";
-            ProblemKind::NotFound.because(text)
-        })
+        found.ok_or_else(gone)
     }
 
     fn add(&mut self, app: &App, grouped: Grouped, inbox: Option<usize>, is_retrying: bool) {
@@ -69,7 +66,7 @@ impl Causes {
         for group in grouped.groups {
             let prefix = if is_retrying { "r-" } else { "" };
             let name = match app.hiding_of(inbox.is_some()).restricts(&group.topic) {
-                true => format!("{prefix}{:016x}", ID_KEY.hash_one(&group.group)),
+                true => format!("{prefix}{}", opaque(&group.group)),
                 false => group.group.clone(),
             };
             self.groups.push(Cause {
@@ -103,6 +100,16 @@ impl Cause {
         filter.consumer = Some(self.group.place.name().to_owned());
         filter
     }
+}
+
+/// Returns a name for `group` that confirms no guess of its cause.
+pub(crate) fn opaque(group: &str) -> String {
+    format!("{:016x}", ID_KEY.hash_one(group))
+}
+
+pub(crate) fn gone() -> Problem {
+    let text = "No message has this cause now. They may have been delivered or discarded.";
+    ProblemKind::NotFound.because(text)
 }
 
 pub(crate) async fn run(app: &App) -> Infallible {

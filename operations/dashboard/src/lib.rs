@@ -8,8 +8,8 @@
 //! - `site`, `app`: the state of the whole dashboard, and of one store.
 //! - `stores`: the list of many [`Stores`], and those that are open.
 //! - `api`: one file for each resource. They convert HTTP to `outbox_operations` and back.
-//! - `monitor`, `causes`, `cache`: results that all pages share, so that pages do not multiply the
-//!   load on the store.
+//! - `monitor`, `causes`, `handlers`, `cache`: results that all pages share, so that pages do not
+//!   multiply the load on the store.
 //! - `verdict`: those results as the verdict of `outbox_operations`.
 //! - `jobs`: repairs and reconciliations, which outlive the request that starts them.
 //! - `hiding`: the only code that turns a payload, or an error about one, into a response.
@@ -23,6 +23,7 @@ mod cache;
 mod causes;
 mod error;
 mod guard;
+mod handlers;
 mod hiding;
 mod jobs;
 mod monitor;

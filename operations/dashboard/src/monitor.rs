@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use chrono::TimeDelta;
 use futures_util::future::join_all;
-use outbox_core::{Counting, Reading};
+use outbox_core::{ConsumerOverview, ConsumerStatus, Counting, Reading};
 use outbox_operations::history::{Recorder, Sample};
+use outbox_operations::locks::unless_blocked;
 use outbox_operations::status::Overview;
 use outbox_operations::verdict::{Observed, observe_inbox, observe_reading};
 
@@ -43,6 +44,19 @@ pub(crate) struct Snapshot {
     pub observed: Observed,
 }
 
+impl Snapshot {
+    /// Returns the consumer `name` in each inbox that lists it, with that inbox's index.
+    pub fn consumer(&self, name: &str) -> impl Iterator<Item = (usize, &ConsumerOverview)> + Clone {
+        let inboxes = self.observed.inboxes.iter().enumerate();
+        inboxes.filter_map(move |(index, inbox)| {
+            Some((
+                index,
+                inbox.overview.iter().find(|one| one.consumer == name)?,
+            ))
+        })
+    }
+}
+
 impl Monitor {
     /// Returns the measurements of the last minutes, oldest first.
     pub fn live(&self) -> Vec<Sample> {
@@ -56,7 +70,7 @@ pub(crate) async fn run(app: &App) -> Infallible {
 }
 
 async fn measure(app: &App) -> Result<Snapshot, Problem> {
-    let reading = app.admin.reading(Counting::Bounded).await?;
+    let reading = unless_blocked(&*app.admin, app.admin.reading(Counting::Bounded)).await??;
     let names = app.services.inboxes();
     let inboxes = (0..names.len()).map(|index| {
         let open = async move { app.services.inbox(index).await.map_err(|e| e.to_string()) };
@@ -64,13 +78,17 @@ async fn measure(app: &App) -> Result<Snapshot, Problem> {
     });
     let inboxes = join_all(inboxes).await;
     let mut observed = observe_reading(&*app.admin, Ok(reading), inboxes).await;
-    verdict::hide(&app.hiding, &mut observed);
+    verdict::hide(&app.hiding, &app.letter_hiding, &mut observed);
     let status = observed.status.clone();
-    let status = status.map_err(|error| ProblemKind::Unavailable.because(error))?;
+    let mut status = status.map_err(|error| ProblemKind::Unavailable.because(error))?;
+    for consumer in &mut status.consumers {
+        complete(consumer, &observed);
+    }
     let reading = Reading::new(status, observed.tallies());
 
     let (recorder, has_failed) = &mut *app.monitor.recorder.lock().await;
-    let sample = recorder.sample(&*app.admin, &reading).await?;
+    let mut sample = recorder.sample(&*app.admin, &reading).await?;
+    sample.add_dead_letters(&observed.inboxes);
     let overview = Overview::of(reading, sample.enqueued);
     {
         let mut live = lock(&app.monitor.live);
@@ -86,4 +104,15 @@ async fn measure(app: &App) -> Result<Snapshot, Problem> {
         tracing::debug!(error, "this process cannot record the history");
     }
     Ok(Snapshot { overview, observed })
+}
+
+/// Most packages report a rate only for each process. The backlog is read a moment before the
+/// states, and must not be less than their sum.
+fn complete(status: &mut ConsumerStatus, observed: &Observed) {
+    let all = observed.inboxes.iter().flat_map(|inbox| &inbox.overview);
+    for own in all.filter(|one| one.consumer == status.consumer) {
+        let queued = own.waiting + own.retrying + own.postponed + own.blocked;
+        status.waiting = status.waiting.max((queued > 0).then_some(queued));
+        status.applied_per_second = status.applied_per_second.or(own.applied_per_second());
+    }
 }

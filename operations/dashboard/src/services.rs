@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use outbox_core::{Broker, Finding, InboxAdmin, InboxAdminError, TopicPattern};
+use outbox_operations::failures::rerun::Encode;
 use outbox_operations::{BrokerError, Brokers, Error};
 
 /// The inboxes, brokers and configuration around a store. The caller implements this, because the
@@ -23,6 +24,14 @@ pub trait Services: Send + Sync {
 
     /// Opens the broker of `destination`, to republish dead letters under their own topics.
     async fn publisher(&self, destination: &str) -> Result<Arc<dyn Broker>, BrokerError>;
+
+    /// Returns what converts messages for a rerun by `consumer`. The error completes "failed to …".
+    fn encoder(&self, consumer: &str) -> Result<Box<dyn Encode>, String> {
+        Err(format!(
+            "rerun messages of {consumer:?}: this dashboard does not know their format. Hint: use \
+             `outbox rerun`"
+        ))
+    }
 
     /// Returns the slow checks of `outbox doctor`, which the verdict includes.
     async fn doctor(&self) -> Result<Vec<Finding>, Error>;

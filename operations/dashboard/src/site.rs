@@ -7,6 +7,7 @@ use axum::Extension;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
+use outbox_operations::locks::unless_blocked;
 
 use crate::Options;
 use crate::access::Access;
@@ -84,5 +85,8 @@ pub(crate) async fn with_store(
         }
     };
     request.extensions_mut().insert(app.clone());
-    Ok(next.run(request).await)
+    if !request.method().is_safe() {
+        return Ok(next.run(request).await);
+    }
+    Ok(unless_blocked(&*app.admin, next.run(request)).await?)
 }

@@ -58,7 +58,7 @@ pub(crate) fn judged(app: &App, observed: &Observed, findings: &[Finding]) -> Ve
 }
 
 /// Replaces the errors that can quote a hidden payload.
-pub(crate) fn hide(hiding: &Hiding, observed: &mut Observed) {
+pub(crate) fn hide(hiding: &Hiding, of_records: &Hiding, observed: &mut Observed) {
     for retrying in observed.retrying.values_mut() {
         retrying.error = hiding.error(&retrying.topic, &retrying.error);
     }
@@ -66,6 +66,11 @@ pub(crate) fn hide(hiding: &Hiding, observed: &mut Observed) {
     for reason in troubled.flat_map(|health| &mut health.unavailable_reason) {
         // An inbox does not report the topic of that message.
         *reason = hiding.error("*", reason);
+    }
+    for consumer in observed.inboxes.iter_mut().flat_map(|i| &mut i.overview) {
+        if let Some(error) = &mut consumer.error {
+            *error = of_records.error(consumer.error_topic.as_deref().unwrap_or("*"), error);
+        }
     }
     let destinations = observed.status.iter_mut();
     for d in destinations.flat_map(|status| &mut status.destinations) {

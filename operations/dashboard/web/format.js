@@ -35,6 +35,10 @@ export function duration(seconds) {
   return seconds < 172800 ? `${number(seconds / 3600)} h` : `${number(seconds / 86400)} d`;
 }
 
+/** @param {number} value */
+export const milliseconds = (value) =>
+  value < 0.1 ? "< 0.1 ms" : value < 1000 ? `${number(value)} ms` : duration(value / 1000);
+
 /** @param {number} size */
 export function bytes(size) {
   if (size < 1024) return `${size} B`;
@@ -76,6 +80,16 @@ export function ago(at) {
     "time",
     { datetime: at, title: `${stamp(at)} ${zone(at)}` },
     seconds < 2 ? "just now" : `${duration(seconds)} ago`,
+  );
+}
+
+/** @param {string} at */
+export function due(at) {
+  const seconds = Math.round((Date.parse(at) - Date.now()) / 1000);
+  return h(
+    "time",
+    { datetime: at, title: `${stamp(at)} ${zone(at)}` },
+    seconds < 1 ? "now" : `in ${duration(seconds)}`,
   );
 }
 

@@ -9,6 +9,8 @@ const PATHS = {
   warning: "M12 4l9 16H3zM12 10v4M12 17v.1",
   reconcile: "M12 3l8 3v6c0 4-3 7.5-8 9-5-1.5-8-5-8-9V6zM8.5 12l2.5 2.5 4.5-5",
   destinations: "M3 12h6l5-6h7M9 12l5 6h7M18 3l3 3-3 3M18 15l3 3-3 3",
+  consumers: "M4 5h16v14H4zM8 10l3 2-3 2M13 15h3",
+  rerun: "M4 12a8 8 0 1 0 2.5-5.8M4 4v4h4M10.5 9.5l4 2.5-4 2.5z",
   audit: "M6 3h12v18H6zM9 8h6M9 12h6M9 16h3",
   stores: "M5 6a7 3 0 0 0 14 0a7 3 0 0 0-14 0v12a7 3 0 0 0 14 0V6M5 12a7 3 0 0 0 14 0",
   ok: `${RING}M8 12.5l3 3 5-6`,

@@ -21,6 +21,15 @@ const STAGES = {
   reading_ledger: "Reading the broker or an inbox",
 };
 
+/** @type {Partial<Record<Api.JobKind, string>>} */
+const VERBS = {
+  resend: "Retrying",
+  edit: "Editing and retrying",
+  discard: "Discarding",
+  rerun: "Rerunning",
+  resend_missing: "Resending",
+};
+
 /** @param {Api.Job} job */
 export function progress({ progress }) {
   const stage = progress ? STAGES[progress.stage] : "Starting";
@@ -40,7 +49,7 @@ export function progress({ progress }) {
  * @param {Api.Job} job
  */
 const isHandedOver = ({ target, result, state }) =>
-  target.retrying && state === "succeeded" && !result?.done;
+  target.retrying && !target.consumer && state === "succeeded" && !result?.done;
 
 /** @param {Api.Job} job */
 function outcome(job) {
@@ -53,6 +62,11 @@ function outcome(job) {
     const what = count(result.queued, kind === "edit" ? "edited message" : "message");
     const object = result.queued ? `${what} ${where}` : target.destination;
     return h("strong", `The relay was asked to ${verb} ${object} now.`);
+  }
+  if (target.consumer && kind !== "discard" && (target.retrying || kind === "rerun")) {
+    const what = `${count(result.done + result.queued)} ${kind === "rerun" ? "again" : "now"}`;
+    const rest = result.untouched > 0 && ` ${number(result.untouched)} left unchanged.`;
+    return h("strong", `Consumer ${target.consumer} was asked to run ${what}.`, rest);
   }
   const verb =
     kind === "discard"
@@ -91,9 +105,7 @@ export function followJobs(tray) {
   const banner = (job) => {
     const { id, kind, state, target } = job;
     if (!job.finished_at) {
-      const verb =
-        kind === "discard" ? "Discarding" : kind === "edit" ? "Editing and resending" : "Resending";
-      const title = `${verb} ${count(job.messages ?? 0)} for ${target.consumer ?? target.destination}`;
+      const title = `${VERBS[kind]} ${count(job.messages ?? 0)} for ${target.consumer ?? target.destination}`;
       // It fails only if the job has just finished, which the refresh shows.
       const onclick = () => call("POST", `jobs/${id}/cancel`).then(refresh, refresh);
       const text = h("div", h("strong", title), h("span.muted", ` · ${job.user}`), progress(job));

@@ -5,10 +5,13 @@ import { h, render } from "./dom.js";
 import { compact, zone } from "./format.js";
 import { icon } from "./icons.js";
 import { followJobs } from "./jobs.js";
+import { sum } from "./lifecycle.js";
 import { Page, navigate } from "./page.js";
 import { brand, environment, listPath, session, showLogin, store, storeName } from "./session.js";
+import { followFailures } from "./state.js";
 import { restoreTheme, toggleTheme } from "./theme.js";
 import { audit } from "./views/audit.js";
+import { consumer, consumers } from "./views/consumers.js";
 import { data } from "./views/data.js";
 import { destinations } from "./views/destinations.js";
 import { failure } from "./views/failure.js";
@@ -28,9 +31,10 @@ const STORE_SECTIONS = [
   { path: "", name: "Overview", icon: "overview", list: overview },
   { path: "messages", name: "Messages", icon: "messages", list: messages, item: message },
   { path: "failures", name: "Failures", icon: "warning", list: failures, item: failure },
+  { path: "consumers", name: "Consumers", icon: "consumers", list: consumers, item: consumer },
+  { path: "destinations", name: "Destinations", icon: "destinations", list: destinations },
   { path: "timers", name: "Timers", icon: "waiting", list: timers, item: timer },
   { path: "reconcile", name: "Reconcile", icon: "reconcile", list: reconcile },
-  { path: "destinations", name: "Destinations", icon: "destinations", list: destinations },
   { path: "data", name: "Data", icon: "hidden", list: data },
   { path: "audit", name: "Audit log", icon: "audit", list: audit },
 ];
@@ -113,12 +117,9 @@ function showFrame() {
   );
   const [navigation, tray] = [new Page(side, ""), new Page(jobs, "")];
   frame = [navigation, tray];
-  let failed = 0;
-  navigation.show(() => sidebar(failed));
-  if (!IS_LIST) {
-    navigation.load(async () => (failed = (await get("failures")).total), 5);
-    followJobs(tray);
-  }
+  const failures = IS_LIST ? undefined : followFailures(navigation, 5);
+  navigation.show(() => sidebar(sum(failures?.().groups.map((group) => group.messages) ?? [])));
+  if (!IS_LIST) followJobs(tray);
   route();
 }
 

@@ -1,13 +1,11 @@
-// The dialogs that retry, resend, edit and discard. The server plans first, so each states its number.
+// The buttons and forms that retry, edit and discard.
 
-import { call, get, pause, reason } from "./api.js";
+import { get, reason } from "./api.js";
+import { confirmation, planOrFail } from "./confirmation.js";
 import { h, submit } from "./dom.js";
-import { count } from "./format.js";
-import { progress } from "./jobs.js";
-import { refresh } from "./page.js";
-import { difference, patchEditor } from "./patch.js";
+import { patchEditor } from "./patch.js";
 import { canAct } from "./session.js";
-import { button, checkbox, dialog, field, notice, select } from "./widgets.js";
+import { button, checkbox, field, notice, select } from "./widgets.js";
 
 /** @typedef {Exclude<Api.RepairAction, "retry">} Action What can be done with some messages. */
 
@@ -15,8 +13,9 @@ import { button, checkbox, dialog, field, notice, select } from "./widgets.js";
  * @typedef {object} Subject
  * @property {Partial<Api.RepairRequest>} target
  * @property {string} topic
- * @property {boolean} isLetter
- * @property {boolean} [isRetrying]
+ * @property {string | null} [consumer]
+ * @property {boolean} [isRetrying] or in any other state that is not final
+ * @property {boolean} [isDone]
  * @property {number} messages as last counted
  * @property {string} error
  * @property {() => Promise<Api.Content>} example
@@ -28,33 +27,36 @@ import { button, checkbox, dialog, field, notice, select } from "./widgets.js";
  */
 export function repairButtons(subject, actions = ["resend", "edit", "discard"]) {
   const one = (/** @type {Action} */ action) =>
-    button(verbOf(action, subject.isRetrying), action, { onclick: () => repair(action, subject) });
-  return canAct() && h("div.actions", actions.map(one));
+    button(verbOf(action, subject), action, { onclick: () => repair(action, subject) });
+  const possible = actions.filter((action) => action !== "edit" || !isQueued(subject));
+  return canAct() && possible.length > 0 && h("div.actions", possible.map(one));
 }
 
-/** @param {string} action */
-function verbOf(action, isRetrying = false) {
+/** @param {Subject} subject */
+const isQueued = ({ consumer, isRetrying }) => !!consumer && !!isRetrying;
+
+/**
+ * @param {Action} action
+ * @param {Subject} subject
+ */
+function verbOf(action, { isRetrying, isDone }) {
   if (action === "discard") return "Discard";
-  return action === "edit" ? "Edit and resend" : isRetrying ? "Retry now" : "Resend";
-}
-
-/** @param {string} destination */
-export function retryAll(destination) {
-  const flow = confirmation();
-  flow
-    .plan("repairs", { action: "retry", destination })
-    .catch((error) => flow.fail("Retry now", error));
+  if (action === "edit") return isDone ? "Edit and resend" : "Edit and retry";
+  return isDone ? "Resend" : isRetrying ? "Retry now" : "Retry";
 }
 
 /**
- * Returns "Retry now" for a destination that may be backing off.
- * @param {Api.Destination} destination
+ * Returns the button that ends every backoff at `place`, if it may have one.
+ * @param {import("./lifecycle.js").Place} place
  */
-export function retryButton({ name, paused, retrying, pending, health }) {
-  const waits = retrying > 0 || (pending > 0 && health.severity !== "ok");
-  return (
-    canAct() && !paused && waits && button("Retry now", "resend", { onclick: () => retryAll(name) })
-  );
+export function retryButton({ consumers, destinations }, text = "Retry all now") {
+  const consumer = consumers.find((c) => c.retrying + c.postponed > 0)?.name;
+  const destination = destinations.find(
+    (d) => !d.paused && (d.retrying > 0 || (d.pending > 0 && d.health.severity !== "ok")),
+  )?.name;
+  const request = { action: "retry", ...(consumer ? { consumer } : { destination }) };
+  const onclick = () => planOrFail("Retry now", "repairs", request);
+  return canAct() && !!(consumer ?? destination) && button(text, "resend", { onclick });
 }
 
 /**
@@ -92,7 +94,7 @@ export function failureSubject({
   return {
     target: { failure: id },
     topic,
-    isLetter: !!consumer,
+    consumer,
     isRetrying: retrying,
     messages,
     error,
@@ -102,10 +104,11 @@ export function failureSubject({
 
 /**
  * Returns the destinations that could be the source of a consumer's records of `topic`.
- * @param {string} topic
+ * @param {Subject} subject
  */
-async function sources(topic) {
+async function sources({ consumer, topic }) {
   const { destinations } = /** @type {Api.Overview} */ (await get("overview"));
+  if (destinations.some((d) => d.consumer === consumer)) return [];
   const covers = (/** @type {string} */ pattern) =>
     new RegExp(`^${pattern.replaceAll(".", "\\.").replaceAll("*", ".*")}$`).test(topic);
   const brokers = destinations.filter(({ broker }) => !broker.startsWith("inbox:"));
@@ -118,8 +121,8 @@ async function sources(topic) {
  * @param {Subject} subject
  */
 async function repair(action, subject) {
-  const flow = confirmation();
-  const title = verbOf(action, subject.isRetrying);
+  const title = verbOf(action, subject);
+  const flow = confirmation(title);
   try {
     const { filter, seqs } = subject.target;
     // Nothing is known to be wrong with a message that only waits, unless the user has ticked it.
@@ -127,11 +130,13 @@ async function repair(action, subject) {
       filter && !seqs && action !== "resend"
         ? { ...subject.target, filter: { ...filter, rejected_only: true } }
         : subject.target;
+    // Ending a handler's backoff only brings forward what would happen anyway.
+    const confirmed = action === "resend" && isQueued(subject) && !!target.failure;
     if (action === "discard" || (action === "resend" && subject.isRetrying))
-      return await flow.plan("repairs", { action, ...target });
+      return await flow.plan("repairs", { action, confirmed, ...target });
     const editor = action === "edit" && patchEditor(await subject.example(), subject.error);
-    const brokers = subject.isLetter ? await sources(subject.topic) : [];
-    const [isMany, isPaced] = [subject.messages > 1, action === "resend" && !subject.isLetter];
+    const brokers = subject.consumer ? await sources(subject) : [];
+    const [isMany, isPaced] = [subject.messages > 1, action === "resend" && !subject.consumer];
     const plan = (fields = new URLSearchParams()) =>
       flow.plan("repairs", {
         action,
@@ -180,113 +185,14 @@ async function repair(action, subject) {
     flow.onBack(show);
     show();
   } catch (error) {
-    flow.fail(title, error);
+    flow.fail(error);
   }
 }
 
 /** @param {string} reconciliation */
 export function resendMissing(reconciliation, undecided = false) {
-  const flow = confirmation();
-  flow
-    .plan(`reconciliations/${reconciliation}/resend${undecided ? "?undecided=true" : ""}`)
-    .catch((error) => flow.fail("Resend", error));
-}
-
-/** @param {Api.Job} job */
-function consequence({ kind, messages, target: { destination, consumer, retrying } }) {
-  const them = messages === 1 ? "it" : "them";
-  if (kind === "discard") {
-    return consumer
-      ? `This deletes ${them} permanently. Consumer ${consumer} will not apply ${them}.`
-      : `The relay will not deliver ${them} to ${destination}. Later messages with the same key continue.`;
-  }
-  if (retrying && kind === "resend") {
-    return messages
-      ? `The relay ends the backoff, tries ${them} at ${destination} now, and restarts the count of attempts.`
-      : `The relay ends the backoff, and tries the messages that wait for ${destination} now.`;
-  }
-  if (consumer && !destination) {
-    return `This moves ${them} into the queue of consumer ${consumer}, in one transaction each.`;
-  }
-  if (consumer) {
-    return `This republishes ${them} through ${destination}, for consumer ${consumer}. The inboxes of other consumers drop duplicates.`;
-  }
-  const edit =
-    kind === "edit" ? " What was committed, and what other destinations get, does not change." : "";
-  return `The relay sends ${them} to ${destination} again.${edit}`;
-}
-
-/** A dialog that can plan a job and ask for its confirmation. Closing it cancels the plan. */
-function confirmation() {
-  /** @type {Api.Job | undefined} */
-  let unconfirmed;
-  /** @type {(() => void) | undefined} */
-  let back;
-  const abandon = () => {
-    // An unconfirmed plan also expires by itself.
-    if (unconfirmed && !unconfirmed.finished_at)
-      call("POST", `jobs/${unconfirmed.id}/cancel`).catch(() => {});
-    unconfirmed = undefined;
-  };
-  const box = dialog(abandon);
-  /**
-   * @param {string} title
-   * @param {unknown} error
-   */
-  const fail = (title, error) => {
-    box.show(
-      title,
-      notice("error", reason(error)),
-      h("footer", button("OK", null, { onclick: box.close })),
-    );
-    refresh();
-  };
-
-  /** @param {Api.Job} job */
-  const ask = (job) => {
-    const verb = verbOf(job.kind, job.target.retrying);
-    const action = job.messages ? `${verb.replace(" now", "")} ${count(job.messages)}` : verb;
-    const onclick = async () => {
-      if (!unconfirmed) return;
-      unconfirmed = undefined;
-      await call("POST", `jobs/${job.id}/confirm`).then(box.close, (error) => fail(verb, error));
-      refresh();
-      scrollTo(0, 0);
-    };
-    const leave = back
-      ? button("Back", null, { onclick: () => (abandon(), back?.()) })
-      : button("Cancel", null, { onclick: box.close });
-    const style = job.kind === "discard" ? "danger" : "primary";
-    box.show(
-      `${action}?`,
-      h("p", consequence(job)),
-      job.change &&
-        h("div.change", h("h3", "The first message changes like this"), difference(job.change)),
-      h("footer", leave, button(action, null, { onclick, autofocus: style === "primary" }, style)),
-    );
-  };
-
-  return {
-    show: box.show,
-    close: box.close,
-    fail,
-    onBack: (/** @type {() => void} */ show) => (back = show),
-    /**
-     * @param {string} path
-     * @param {unknown} [request]
-     */
-    async plan(path, request) {
-      /** @type {Api.Job} */
-      let job = (unconfirmed = await call("POST", path, request));
-      while (job.state === "planning" && box.element.isConnected) {
-        box.show("Counting the messages…", progress(job));
-        await pause(150);
-        job = unconfirmed = await get(`jobs/${job.id}`);
-      }
-      if (!box.element.isConnected) return abandon();
-      if (job.state !== "awaiting_confirmation")
-        throw new Error(job.error ?? "The plan was cancelled.");
-      ask(job);
-    },
-  };
+  planOrFail(
+    "Resend",
+    `reconciliations/${reconciliation}/resend${undecided ? "?undecided=true" : ""}`,
+  );
 }

@@ -1,4 +1,4 @@
-// The latest overview. It shows as unknown when it is old or a request fails, never as healthy.
+// The latest overview and failures. An overview that is old or fails shows as unknown, never as healthy.
 
 import { get } from "./api.js";
 import { duration } from "./format.js";
@@ -53,5 +53,35 @@ function outdated(overview, age) {
     verdict: unknown(`the figures below arrived ${duration(Math.ceil(age / 1000))} ago`),
     destinations: overview.destinations.map((one) => ({ ...one, health })),
     consumers: overview.consumers.map((one) => ({ ...one, health })),
+  };
+}
+
+/** @type {{all?: Api.FailureList, handlers?: Api.HandlerFailures}} */
+const counted = {};
+
+/**
+ * Loads the failures while `page` is open. Those of handlers come by a request of their own, which
+ * never waits for the full count.
+ * @param {import("./page.js").Page} page
+ */
+export function followFailures(page, seconds = 2) {
+  page.load(async () => (counted.all = await get("failures")), seconds);
+  page.load(async () => (counted.handlers = await get("handler-failures")), seconds);
+  return () => {
+    const { all, handlers } = counted;
+    const detailed = handlers?.failures ?? [];
+    const others = [...(all?.failures ?? []), ...(all?.retrying ?? [])].filter(
+      ({ consumer }) => !consumer || (handlers && !handlers.consumers.includes(consumer)),
+    );
+    const unread = [...(handlers?.unread_inboxes ?? []), ...(all?.unread_inboxes ?? [])];
+    return {
+      // What fails now comes first, so that old dead messages do not bury a bad deploy.
+      groups: [...detailed, ...others].sort(
+        (a, b) => Number(b.retrying) - Number(a.retrying) || b.messages - a.messages,
+      ),
+      untried: all?.untried ?? [],
+      unread: [...new Map(unread.map((one) => [one.inbox, one])).values()],
+      countedAt: handlers && all?.counted_at,
+    };
   };
 }

@@ -9,18 +9,6 @@ import { environment, session, store, storeName } from "./session.js";
 /** @import { Attributes, Child } from "./dom.js" */
 /** @typedef {"ok" | "warning" | "error" | "waiting" | "none"} Tone */
 
-/** @type {Record<Api.MessageState, Tone>} */
-export const STATE_TONES = {
-  pending: "waiting",
-  sent: "ok",
-  retrying: "warning",
-  parked: "warning",
-  scheduled: "waiting",
-  dead: "error",
-  expired: "error",
-  discarded: "none",
-};
-
 /**
  * @param {string} title
  * @param {Child} subtitle
@@ -108,6 +96,14 @@ export const button = (text, name, attributes, style = "plain") =>
  */
 export const iconButton = (text, name, onclick) =>
   h("button.icon-button", { type: "button", "aria-label": text, title: text, onclick }, icon(name));
+
+/**
+ * Browsers have a clipboard API only on HTTPS and on loopback.
+ * @param {string} title
+ * @param {string} text
+ */
+export const copy = (title, text) =>
+  isSecureContext && iconButton(title, "copy", () => navigator.clipboard.writeText(text));
 
 /**
  * @param {string} text

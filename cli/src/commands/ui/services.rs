@@ -5,9 +5,11 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use outbox_core::{Admin, Broker, Finding, InboxAdmin, InboxAdminError, TopicPattern};
 use outbox_dashboard::{Schedule, Services};
+use outbox_operations::failures::rerun::Encode;
 use outbox_operations::{BrokerError, Brokers, Error};
 use tokio::sync::{OnceCell, watch};
 
+use crate::commands::lifecycle::Encoder;
 use crate::commands::{configured, doctor, hints, verdict, watching};
 use crate::config::{ReconcileSettings, Secret, Settings, StoreSettings};
 use crate::exit::Exit;
@@ -179,6 +181,10 @@ impl Services for Configured {
 
     async fn publisher(&self, destination: &str) -> Result<Arc<dyn Broker>, BrokerError> {
         configured::publisher(&self.settings(), destination).await
+    }
+
+    fn encoder(&self, consumer: &str) -> Result<Box<dyn Encode>, String> {
+        Ok(Box::new(Encoder::new(&self.settings(), consumer)))
     }
 
     async fn doctor(&self) -> Result<Vec<Finding>, Error> {

@@ -98,7 +98,8 @@ pub(super) async fn audit(
 }
 
 fn detail(app: &App, action: &str, detail: audit::Detail) -> AuditDetail {
-    let is_letter = matches!(action, "redrive" | "edit_letters" | "forget");
+    // The others may be about a consumer, whose rules include those of the store.
+    let is_letter = !matches!(action, "resend" | "edit");
     let topics = detail.topic.as_deref().unwrap_or("*");
     let step = |step| app.hiding_of(is_letter).step(topics, step);
     AuditDetail {

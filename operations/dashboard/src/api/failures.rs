@@ -1,24 +1,25 @@
 //! Failures by cause, of destinations and consumers together.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::extract::Path;
 use axum::{Extension, Json};
 use chrono::{DateTime, Utc};
-use outbox_core::{DeadLetter, DeadLetterContent, InboxAdmin};
-use outbox_operations::{Error, dead, letters};
+use outbox_operations::{dead, letters};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use uuid::Uuid;
 
+use super::consumption::LifecycleState;
+use super::handlers::{self, FailureSample};
 use super::input::{self, Freshness, Query};
+use super::letters::LetterSummary;
 use super::{Reply, Shared};
 use crate::app::App;
 use crate::cache::Dated;
 use crate::causes::{Cause, Causes};
 use crate::error::{Problem, ProblemKind};
-use crate::hiding::{Hiding, Payload};
+use crate::handlers::ID_PREFIX;
 
 /// Groups that are listed.
 const GROUPS_MAX: usize = 200;
@@ -48,24 +49,37 @@ pub(super) struct Untried {
 }
 
 /// Failures with the same cause and topic, at one destination or of one consumer.
-#[derive(Serialize, ToSchema)]
+/// Only those of `/handler-failures` have the fields from `type` on.
+#[derive(Default, Serialize, ToSchema)]
 pub(super) struct Failure {
-    id: String,
-    /// Whether the relay is still retrying them. Otherwise they are dead.
-    retrying: bool,
+    pub id: String,
+    pub state: LifecycleState,
+    /// Whether another attempt follows. Otherwise they are dead.
+    pub retrying: bool,
     /// Set if the relay could not deliver them.
-    destination: Option<String>,
+    pub destination: Option<String>,
     /// Set if a consumer could not apply them.
-    consumer: Option<String>,
-    topic: String,
+    pub consumer: Option<String>,
+    pub topic: String,
     /// What their errors have in common. `…` stands for what differs.
-    cause: String,
+    pub cause: String,
     /// The full error of one of them.
-    example: String,
-    messages: u64,
-    /// When the first one became dead. For retrying messages: when it was enqueued.
-    first_at: Option<DateTime<Utc>>,
-    last_at: Option<DateTime<Utc>>,
+    pub example: String,
+    pub messages: u64,
+    /// When the first one became dead. For retrying messages: when it was enqueued, or at a
+    /// consumer the earliest of their last failures.
+    pub first_at: Option<DateTime<Utc>>,
+    pub last_at: Option<DateTime<Utc>>,
+    /// Counting stopped at its bound, so there may be more.
+    pub estimated: bool,
+    #[serde(rename = "type")]
+    pub event_type: Option<String>,
+    /// The most that one of them has used.
+    pub attempts: Option<u64>,
+    /// The later messages of their keys that they block.
+    pub behind: Option<u64>,
+    /// When the first is due.
+    pub next_attempt_at: Option<DateTime<Utc>>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -87,57 +101,40 @@ pub(super) struct Paging {
 
 #[derive(Serialize, ToSchema)]
 pub(super) struct FailurePage {
-    failure: Failure,
+    pub failure: Failure,
     /// Oldest first. A page can be short or empty although `next` is set.
-    messages: Vec<FailedMessage>,
+    pub messages: Vec<FailedMessage>,
     /// How many failures of any cause this request examined.
-    examined: u64,
+    pub examined: u64,
     /// Pass it as `after` to continue.
-    next: Option<i64>,
+    pub next: Option<i64>,
+    /// For a handler's failure: its oldest message.
+    pub sample: Option<FailureSample>,
 }
 
 #[derive(Serialize, ToSchema)]
-struct FailedMessage {
+pub(super) struct FailedMessage {
     /// Null for a consumer's record that did not come from an outbox.
-    id: Option<Uuid>,
+    pub id: Option<Uuid>,
     /// Set for a destination's message.
-    seq: Option<i64>,
+    pub seq: Option<i64>,
     /// Set for a consumer's dead letter.
-    letter: Option<String>,
-    key: Option<String>,
+    pub letter: Option<String>,
+    pub key: Option<String>,
     /// 0 for a held message, whose failures use no attempts.
-    attempts: i64,
-    error: String,
-    failed_at: Option<DateTime<Utc>>,
+    pub attempts: i64,
+    pub error: String,
+    pub failed_at: Option<DateTime<Utc>>,
     /// Set for a retrying message.
-    next_attempt_at: Option<DateTime<Utc>>,
-}
-
-/// A record that a consumer could not apply.
-#[derive(Serialize, ToSchema)]
-pub(super) struct LetterSummary {
-    id: String,
-    consumer: String,
-    message_id: Option<Uuid>,
-    topic: String,
-    partition: i32,
-    offset: i64,
-    attempts: i64,
-    /// The error of the last attempt.
-    error: String,
-    failed_at: DateTime<Utc>,
-}
-
-#[derive(Serialize, ToSchema)]
-pub(super) struct Letter {
-    letter: LetterSummary,
-    key: Option<Payload>,
-    content_type: Option<String>,
-    headers: BTreeMap<String, String>,
-    payload: Payload,
+    pub next_attempt_at: Option<DateTime<Utc>>,
+    /// For a handler's failure: the later messages of its key that it blocks.
+    pub behind: Option<u64>,
 }
 
 /// List failures by cause
+///
+/// It counts every dead message, and those that the relay retries. `/handler-failures` has those
+/// that a consumer retries.
 #[utoipa::path(get, path = "/failures", operation_id = "listFailures", tag = "Failures",
     params(Freshness),
     responses((status = 200, description = "The latest count", body = FailureList)))]
@@ -179,6 +176,10 @@ pub(super) async fn show(
         paging.after.unwrap_or(0),
         input::limit(paging.limit)? as usize,
     );
+    if id.starts_with(ID_PREFIX) {
+        let skip = after.try_into().unwrap_or(0);
+        return Ok(Json(handlers::page(&app, &id, skip, limit).await?));
+    }
     let counted = causes_with(&app, &id).await?;
     let (cause, _turn) = (counted.value.find(&id)?, app.turn().await);
     let (messages, examined, next) = match cause.inbox {
@@ -194,6 +195,7 @@ pub(super) async fn show(
                 error: app.error_of(false, &row.topic, &row.last_error.unwrap_or_default()),
                 failed_at: row.updated_at,
                 next_attempt_at: row.next_attempt,
+                behind: None,
             });
             (rows.collect(), page.examined, page.next)
         }
@@ -210,6 +212,7 @@ pub(super) async fn show(
                 error: letter.error,
                 failed_at: Some(letter.failed_at),
                 next_attempt_at: None,
+                behind: None,
             });
             (rows.collect(), page.examined, page.next)
         }
@@ -219,23 +222,7 @@ pub(super) async fn show(
         messages,
         examined,
         next,
-    }))
-}
-
-/// Get a consumer's dead letter with its content
-#[utoipa::path(get, path = "/letters/{id}", operation_id = "getLetter", tag = "Failures",
-    params(("id" = String, Path, description = "The `letter` of a failed message")),
-    responses((status = 200, description = "The dead letter", body = Letter)))]
-pub(super) async fn letter(Extension(app): Shared, Path(id): Path<String>) -> Reply<Letter> {
-    let _turn = app.turn().await;
-    let (index, _, content) = find_letter(&app, &id).await?;
-    let topic = &content.letter.topic;
-    Ok(Json(Letter {
-        letter: LetterSummary::new(&app, index, &content.letter),
-        key: (content.key.as_ref()).map(|key| Hiding::new(Vec::new()).payload(topic, key)),
-        headers: serde_json::from_str(&content.headers).unwrap_or_default(),
-        payload: app.letter_hiding.payload(topic, &content.payload),
-        content_type: content.content_type,
+        sample: None,
     }))
 }
 
@@ -247,23 +234,6 @@ pub(super) async fn causes_with(app: &App, id: &str) -> Result<Arc<Dated<Causes>
         true => Ok(counted),
         false => app.causes.get(true).await,
     }
-}
-
-/// Reads the dead letter `id`, which is the inbox's index and the letter's number there.
-pub(super) async fn find_letter(
-    app: &App,
-    id: &str,
-) -> Result<(usize, Arc<dyn InboxAdmin>, DeadLetterContent), Problem> {
-    let parts = id.split_once('-');
-    let parts = parts.and_then(|(index, number)| index.parse().ok().zip(number.parse().ok()));
-    let Some((index, number)) = parts.filter(|(at, _)| *at < app.services.inboxes().len()) else {
-        return Err(
-            ProblemKind::NotFound.because(format!("{id:?} is not the ID of a dead letter."))
-        );
-    };
-    let inbox = app.services.inbox(index).await?;
-    let content = inbox.dead_letter_content(number).await?;
-    Ok((index, inbox, content.ok_or(Error::UnknownLetter(number))?))
 }
 
 /// Leaves out the store's own inbox if the login may not read it and no consumer reports to it.
@@ -288,6 +258,10 @@ fn failure(app: &App, cause: &Cause) -> Failure {
     let name = group.place.name();
     Failure {
         id: id.clone(),
+        state: match cause.is_retrying {
+            true => LifecycleState::Retrying,
+            false => LifecycleState::Dead,
+        },
         retrying: cause.is_retrying,
         destination: inbox.is_none().then(|| name.to_owned()),
         consumer: inbox.map(|_| name.to_owned()),
@@ -297,21 +271,6 @@ fn failure(app: &App, cause: &Cause) -> Failure {
         messages: group.messages,
         first_at: group.first,
         last_at: group.last,
-    }
-}
-
-impl LetterSummary {
-    pub fn new(app: &App, inbox: usize, letter: &DeadLetter) -> Self {
-        Self {
-            id: format!("{inbox}-{}", letter.id),
-            consumer: letter.consumer.clone(),
-            message_id: letter.message_id,
-            topic: letter.topic.clone(),
-            partition: letter.partition,
-            offset: letter.offset,
-            attempts: letter.attempts,
-            error: app.error_of(true, &letter.topic, &letter.error),
-            failed_at: letter.dead_at,
-        }
+        ..Failure::default()
     }
 }

@@ -141,8 +141,15 @@ pub(super) fn of_consumer(
         None => check.finding.check == "consumers" && status.is_none(),
     };
     let worst = verdict.problems().filter(is_about).max_by_key(|c| c.state);
+    let mut own = inboxes.iter().flat_map(|inbox| &inbox.overview);
+    let own = own.find(|one| one.consumer == name);
+    if own.is_some_and(|own| own.paused_at.is_some()) {
+        return health(Paused, worst, "No handler starts until it is resumed.");
+    }
+    let is_retrying = own.is_some_and(|own| own.retrying > 0);
     let Some(check) = worst else {
         return match status {
+            _ if is_retrying => health(Retrying, None, "A handler has failed, and will run again."),
             None => health(Unknown, None, "It does not report its progress."),
             Some(c) if c.applied_per_second > Some(0.0) || c.waiting > Some(0) => {
                 health(Running, None, "Messages are being applied.")
@@ -161,6 +168,8 @@ pub(super) fn of_consumer(
         (Some(troubled), _) if troubled.never_started => Silent,
         _ if status.is_some_and(|c| c.silent_seconds.is_some()) => Silent,
         (Some(troubled), _) if troubled.unavailable > 0 => Outage,
+        _ if own.is_some_and(|own| !own.warnings.is_empty()) => Failures,
+        _ if is_retrying => Retrying,
         (None, None) => Behind,
         (None, Some(failing)) if failing.dead_letters == 0 => Retrying,
         _ => Failures,

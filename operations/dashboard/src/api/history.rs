@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::{Extension, Json};
 use chrono::{DateTime, TimeDelta, Utc};
+use outbox_core::DestinationStatus;
 use outbox_core::store_rules::check_exists;
+use outbox_operations::failures::consumer_of;
 use outbox_operations::history::{self, Figures, Sample};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -41,6 +43,8 @@ pub(super) struct Filter {
     destination: Option<String>,
     /// Only this consumer, and no destination.
     consumer: Option<String>,
+    /// With `consumer`: also its `inbox:` destinations.
+    paired: Option<bool>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -71,7 +75,7 @@ struct HistoryFigures {
     per_second: f64,
     /// Messages that wait for a destination or a consumer.
     backlog: u64,
-    /// Dead messages. Always 0 for consumers.
+    /// Dead messages. Those of consumers are recorded only by a dashboard.
     dead: u64,
     oldest_seconds: f64,
     /// The names of the figures that are estimates.
@@ -99,6 +103,15 @@ pub(super) async fn history(
         }
         _ => {}
     }
+    let is_selected = |d: &&DestinationStatus| match &filter.consumer {
+        Some(name) => filter.paired == Some(true) && consumer_of(&d.broker) == Some(name),
+        None => filter.destination.as_ref() == Some(&d.name),
+    };
+    let destinations = snapshot.value.overview.status.destinations.iter();
+    let destinations: Vec<_> = destinations
+        .filter(is_selected)
+        .map(|d| d.name.clone())
+        .collect();
     let range = filter.range.unwrap_or_default();
     let (length, step_seconds) = match range {
         Range::Live => (LIVE, 15),
@@ -120,17 +133,18 @@ pub(super) async fn history(
         step_seconds,
         points: samples
             .iter()
-            .map(|sample| point(sample, &filter))
+            .map(|sample| point(sample, &destinations, filter.consumer.as_slice()))
             .collect(),
     }))
 }
 
-fn point(sample: &Sample, filter: &Filter) -> HistoryPoint {
-    let is_total = filter.destination.is_none() && filter.consumer.is_none();
-    let sum = |all: &BTreeMap<String, Figures>, wanted: &Option<String>| {
+/// Without any name, it sums all destinations and consumers.
+fn point(sample: &Sample, destinations: &[String], consumers: &[String]) -> HistoryPoint {
+    let is_total = destinations.is_empty() && consumers.is_empty();
+    let sum = |all: &BTreeMap<String, Figures>, wanted: &[String]| {
         let selected = all
             .iter()
-            .filter(|(name, _)| is_total || wanted.as_ref() == Some(name));
+            .filter(|(name, _)| is_total || wanted.contains(name));
         selected.fold(None, |sum: Option<HistoryFigures>, (_, one)| {
             let mut sum = sum.unwrap_or_default();
             sum.estimated
@@ -140,6 +154,7 @@ fn point(sample: &Sample, filter: &Filter) -> HistoryPoint {
                 .extend(one.rate_unknown.then_some("per_second"));
             sum.unreported
                 .extend(one.backlog_unknown.then_some("backlog"));
+            sum.unreported.extend(one.dead_unknown.then_some("dead"));
             Some(HistoryFigures {
                 per_second: ((sum.per_second + one.rate) * 10.0).round() / 10.0,
                 backlog: sum.backlog.saturating_add(one.backlog),
@@ -152,7 +167,7 @@ fn point(sample: &Sample, filter: &Filter) -> HistoryPoint {
     HistoryPoint {
         at: sample.at,
         enqueued_per_second: sample.enqueued,
-        destinations: sum(&sample.destinations, &filter.destination),
-        consumers: sum(&sample.consumers, &filter.consumer),
+        destinations: sum(&sample.destinations, destinations),
+        consumers: sum(&sample.consumers, consumers),
     }
 }

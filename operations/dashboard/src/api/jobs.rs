@@ -32,6 +32,10 @@ pub(crate) struct Job {
     pub finished_at: Option<DateTime<Utc>>,
     /// How many messages it changes. Null while it is planning.
     pub messages: Option<u64>,
+    /// How many of them may arrive after later messages of their keys.
+    pub reordered: u64,
+    /// The messages that they block at a consumer.
+    pub behind: u64,
     /// For an edit: what happens to the first message. Null in a list.
     #[schema(value_type = Option<JobChange>)]
     pub change: Option<Large<JobChange>>,
@@ -71,6 +75,7 @@ pub(crate) enum JobKind {
     Reconcile,
     ResendMissing,
     Erase,
+    Rerun,
 }
 
 /// A job goes through these states in order, and ends in one of the last three.
@@ -97,7 +102,8 @@ pub(crate) struct JobTarget {
     pub consumer: Option<String>,
     pub topic: Option<String>,
     /// The messages were selected as retrying. The job awaits only a single `message`, or the
-    /// first of `try_first`, and ends when the relay has the request for the others.
+    /// first of `try_first`, and ends when the relay has the request for the others. At a
+    /// consumer it awaits no handler.
     pub retrying: bool,
 }
 
@@ -135,7 +141,7 @@ pub(crate) enum JobStage {
 /// The counts add up to the job's `messages`.
 #[derive(Clone, Default, Serialize, ToSchema)]
 pub(crate) struct JobResult {
-    /// Sent, republished or discarded.
+    /// Sent, republished, discarded, or due in a consumer's queue.
     pub done: u64,
     /// Failed again.
     pub failed: u64,
@@ -165,6 +171,8 @@ impl Job {
             started_at: None,
             finished_at: None,
             messages: None,
+            reordered: 0,
+            behind: 0,
             change: None,
             progress: None,
             result: None,

@@ -1,27 +1,25 @@
 //! One message, with its way through every destination and consumer.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use axum::extract::Path;
 use axum::{Extension, Json};
 use chrono::{DateTime, Utc};
-use outbox_core::MessageDetail;
+use outbox_core::{MessageDetail, TYPE_HEADER};
+use outbox_operations::failures::consumer_of;
 use outbox_operations::search;
 use outbox_operations::trace::{self, AtDestination};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use uuid::Uuid;
 
-use super::failures::{LetterSummary, UnreadInbox, unread};
+use super::consumption::{self, Consumption};
+use super::failures::UnreadInbox;
 use super::input::{self, Query};
 use super::messages::MessageState;
 use super::{Reply, Shared};
 use crate::app::App;
-use crate::error::{Problem, within};
 use crate::hiding::Payload;
-
-/// Consumers that are asked about one message. Each costs two queries.
-const CONSUMERS_MAX: usize = 100;
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -36,6 +34,8 @@ pub(super) struct Message {
     id: Uuid,
     seq: i64,
     topic: String,
+    /// Its event type, or else its topic.
+    r#type: String,
     key: Option<String>,
     content_type: String,
     headers: BTreeMap<String, String>,
@@ -55,6 +55,8 @@ pub(super) struct Message {
 #[derive(Serialize, ToSchema)]
 struct Delivery {
     destination: String,
+    /// The consumer of an `inbox:` destination.
+    consumer: Option<String>,
     state: MessageState,
     /// The failed attempts that are still retained, oldest first.
     attempts: Vec<Attempt>,
@@ -86,17 +88,6 @@ struct Edit {
     headers: BTreeMap<String, String>,
 }
 
-#[derive(Serialize, ToSchema)]
-struct Consumption {
-    consumer: String,
-    /// Null if its inbox does not have the message's ID.
-    applied_at: Option<DateTime<Utc>>,
-    /// Whether the message waits in its queue.
-    queued: bool,
-    /// Its dead letters of this message, oldest first.
-    letters: Vec<LetterSummary>,
-}
-
 /// Get a message and its timeline
 #[utoipa::path(get, path = "/messages/{id}", operation_id = "getMessage", tag = "Messages",
     params(("id" = Uuid, Path, description = "The message's ID"), Hint),
@@ -111,7 +102,7 @@ pub(super) async fn message(
     let stored = search::find(&*app.admin, id, seq).await?;
     let detail = stored.detail;
     let deliveries = trace::destinations(&*app.admin, &detail).await?.into_iter();
-    let (consumers, unread_inboxes) = consumers(&app, id).await;
+    let (consumers, unread_inboxes) = consumption::of(&app, &detail).await;
     let (payload, headers) = app
         .hiding
         .content(&detail, &detail.payload, &detail.headers);
@@ -123,6 +114,7 @@ pub(super) async fn message(
         payload_bytes: stored.payload_bytes,
         id,
         seq: detail.seq,
+        r#type: event_type(&detail),
         topic: detail.topic,
         key: detail.key,
         content_type: detail.content_type,
@@ -163,48 +155,23 @@ fn delivery(app: &App, message: &MessageDetail, at: AtDestination) -> Option<Del
                 headers,
             }
         }),
+        consumer: consumer_at(app, &at.destination),
         destination: at.destination,
     })
 }
 
-/// Returns the consumers that report to an inbox or have rows in one, each with that inbox.
-pub(super) fn known_consumers(app: &App) -> BTreeSet<(String, usize)> {
-    let causes = app.causes.peek();
-    let mut all: BTreeSet<_> = causes
-        .iter()
-        .flat_map(|c| c.value.consumers.clone())
-        .collect();
-    if let Some(snapshot) = app.monitor.snapshot.peek() {
-        for (index, inbox) in snapshot.value.observed.inboxes.iter().enumerate() {
-            all.extend(inbox.standings.iter().map(|c| (c.consumer.clone(), index)));
-        }
-    }
-    all
+/// Returns the event type. That is the topic unless the message has its own.
+pub(super) fn event_type(message: &MessageDetail) -> String {
+    let own = message
+        .headers
+        .get(TYPE_HEADER)
+        .filter(|own| !own.is_empty());
+    own.unwrap_or(&message.topic).clone()
 }
 
-/// An inbox that fails does not fail the request: the rest of the timeline is still useful.
-async fn consumers(app: &App, id: Uuid) -> (Vec<Consumption>, Vec<UnreadInbox>) {
-    let causes = app.causes.peek();
-    let mut failed: BTreeMap<usize, Problem> =
-        causes.iter().flat_map(|c| c.value.unread.clone()).collect();
-    let mut found = Vec::new();
-    for (consumer, index) in known_consumers(app).into_iter().take(CONSUMERS_MAX) {
-        if failed.contains_key(&index) {
-            continue;
-        }
-        let read = async {
-            let inbox = app.services.inbox(index).await?;
-            Ok(trace::consumer(&*inbox, &consumer, id).await?)
-        };
-        match within(3, "inbox", read).await {
-            Ok(at) => found.push(Consumption {
-                applied_at: at.applied_at,
-                queued: at.is_queued,
-                letters: (at.letters.iter().map(|l| LetterSummary::new(app, index, l))).collect(),
-                consumer,
-            }),
-            Err(problem) => drop(failed.insert(index, problem)),
-        }
-    }
-    (found, unread(app, &Vec::from_iter(failed)))
+/// Returns the consumer of `destination`, if that is an `inbox:` destination.
+pub(super) fn consumer_at(app: &App, destination: &str) -> Option<String> {
+    let snapshot = app.monitor.snapshot.peek()?;
+    let mut all = snapshot.value.overview.status.destinations.iter();
+    consumer_of(&all.find(|d| d.name == destination)?.broker).map(String::from)
 }

@@ -8,7 +8,10 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use uuid::Uuid;
 
+use super::consumption::{self, ConsumptionSummary};
+use super::failures::UnreadInbox;
 use super::input::{self, Query};
+use super::message::{consumer_at, event_type};
 use super::{Reply, Shared};
 use crate::app::App;
 use crate::hiding::PayloadFormat;
@@ -16,14 +19,18 @@ use crate::hiding::PayloadFormat;
 /// Characters of a payload that a list shows.
 const PREVIEW_CHARACTERS: usize = 160;
 
-/// The state of a message at a destination.
+/// The state of a message at a destination. A request may also name `pending`, `parked` and
+/// `scheduled` as `waiting`, `blocked` and `postponed`.
 #[derive(Clone, Copy, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum MessageState {
+    #[serde(alias = "waiting")]
     Pending,
     Sent,
     Retrying,
+    #[serde(alias = "blocked")]
     Parked,
+    #[serde(alias = "postponed")]
     Scheduled,
     Dead,
     Expired,
@@ -88,6 +95,7 @@ pub(super) struct MessagePage {
     searched_back_to: Option<DateTime<Utc>>,
     /// Topic patterns that a search by `text` left out, because their payloads are hidden.
     skipped_topics: Vec<String>,
+    unread_inboxes: Vec<UnreadInbox>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -95,6 +103,8 @@ struct MessageSummary {
     id: Uuid,
     seq: i64,
     topic: String,
+    /// Its event type, or else its topic.
+    r#type: String,
     key: Option<String>,
     enqueued_at: DateTime<Utc>,
     payload_bytes: u64,
@@ -102,11 +112,15 @@ struct MessageSummary {
     preview: Option<String>,
     /// Empty if no destination covers the message.
     deliveries: Vec<DeliverySummary>,
+    /// The consumers that it has reached.
+    consumers: Vec<ConsumptionSummary>,
 }
 
 #[derive(Serialize, ToSchema)]
 struct DeliverySummary {
     destination: String,
+    /// The consumer of an `inbox:` destination.
+    consumer: Option<String>,
     state: MessageState,
 }
 
@@ -139,9 +153,15 @@ pub(super) async fn search(
     let snapshot = app.monitor.snapshot.get(false).await?;
     let _turn = app.turn().await;
     let found = search::search(&*app.admin, &snapshot.value.overview.status, &query).await?;
-    let messages = found.messages.into_iter();
+    let ids: Vec<_> = found.messages.iter().map(|m| m.detail.id).collect();
+    let (states, unread_inboxes) = consumption::states(&app, &ids).await;
+    let messages = found.messages.into_iter().map(|message| {
+        let consumers = states.get(&message.detail.id).cloned();
+        summary(&app, message, consumers.unwrap_or_default())
+    });
     Ok(Json(MessagePage {
-        messages: messages.map(|message| summary(&app, message)).collect(),
+        messages: messages.collect(),
+        unread_inboxes,
         examined: found.examined,
         next: found.next,
         searched_back_to: found.reached,
@@ -149,7 +169,11 @@ pub(super) async fn search(
     }))
 }
 
-fn summary(app: &App, message: StoredMessage) -> MessageSummary {
+fn summary(
+    app: &App,
+    message: StoredMessage,
+    consumers: Vec<ConsumptionSummary>,
+) -> MessageSummary {
     let detail = message.detail;
     // The store may have cut the payload inside a character.
     let whole = match std::str::from_utf8(&detail.payload) {
@@ -158,16 +182,23 @@ fn summary(app: &App, message: StoredMessage) -> MessageSummary {
     };
     let (payload, _) = (app.hiding).content(&detail, &detail.payload[..whole], &detail.headers);
     let is_text = matches!(payload.format, PayloadFormat::Json | PayloadFormat::Text);
+    let r#type = event_type(&detail);
     let deliveries = detail
         .statuses
         .into_iter()
         .filter_map(|(destination, state)| {
             let state = MessageState::of(&state)?;
-            Some(DeliverySummary { destination, state })
+            Some(DeliverySummary {
+                consumer: consumer_at(app, &destination),
+                destination,
+                state,
+            })
         });
     MessageSummary {
         id: detail.id,
         seq: detail.seq,
+        r#type,
+        consumers,
         topic: detail.topic,
         key: detail.key,
         enqueued_at: detail.created_at,

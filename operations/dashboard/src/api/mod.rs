@@ -2,23 +2,30 @@
 
 mod admission;
 mod audit;
+mod consumers;
+mod consumption;
 mod destinations;
 mod doctor;
 mod erasures;
 mod failures;
+mod handlers;
 mod health;
 mod history;
 mod input;
 pub(crate) mod jobs;
+mod letters;
 mod message;
 mod messages;
 mod openapi;
 mod overview;
 mod reconciliations;
+mod repair_job;
 mod repairs;
 mod report;
+mod reruns;
 mod selection;
 mod session;
+mod standings;
 mod stores;
 mod timers;
 
@@ -67,7 +74,8 @@ fn store_routes() -> Router<Arc<Site>> {
         .route("/messages/{id}", get(message::message))
         .route("/failures", get(failures::list))
         .route("/failures/{id}", get(failures::show))
-        .route("/letters/{id}", get(failures::letter))
+        .route("/letters/{id}", get(letters::show))
+        .route("/handler-failures", get(handlers::list))
         .route("/repairs", post(repairs::create))
         .route(
             "/reconciliations",
@@ -83,6 +91,10 @@ fn store_routes() -> Router<Arc<Site>> {
         .route("/jobs/{id}/cancel", post(jobs::cancel))
         .route("/destinations/{name}/pause", post(destinations::pause))
         .route("/destinations/{name}/resume", post(destinations::resume))
+        .route("/consumers/{name}", get(consumers::show))
+        .route("/consumers/{name}/pause", post(consumers::pause))
+        .route("/consumers/{name}/resume", post(consumers::resume))
+        .route("/consumers/{name}/rerun", post(reruns::create))
         .route("/timers", get(timers::list))
         .route("/timers/detail", get(timers::show))
         .route("/timers/cancel", post(timers::cancel))

@@ -5,8 +5,9 @@ use serde_json::{Value, json};
 use utoipa::OpenApi;
 
 use super::{
-    admission, audit, destinations, doctor, erasures, failures, history, jobs, message, messages,
-    overview, reconciliations, repairs, session, stores, timers,
+    admission, audit, consumers, destinations, doctor, erasures, failures, handlers, history, jobs,
+    letters, message, messages, overview, reconciliations, repairs, reruns, session, stores,
+    timers,
 };
 use crate::error::Problem;
 
@@ -21,7 +22,8 @@ use crate::error::Problem;
         message::message,
         failures::list,
         failures::show,
-        failures::letter,
+        letters::show,
+        handlers::list,
         repairs::create,
         reconciliations::list,
         reconciliations::create,
@@ -32,6 +34,10 @@ use crate::error::Problem;
         jobs::cancel,
         destinations::pause,
         destinations::resume,
+        consumers::show,
+        consumers::pause,
+        consumers::resume,
+        reruns::create,
         timers::list,
         timers::show,
         timers::cancel,

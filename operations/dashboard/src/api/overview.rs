@@ -1,10 +1,9 @@
 //! The state of every destination, consumer and relay.
 
-use std::collections::BTreeSet;
-
 use axum::{Extension, Json};
 use chrono::{DateTime, Utc};
 use outbox_core::{DestinationStatus, Figure, Tally};
+use outbox_operations::failures::consumer_of;
 use outbox_operations::verdict::Verdict as Judged;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -12,6 +11,7 @@ use utoipa::ToSchema;
 use super::doctor::Verdict;
 use super::health::{self, Health};
 use super::input::{Freshness, Query};
+use super::standings::{Consumer, consumers};
 use super::{Reply, Shared};
 use crate::app::App;
 use crate::monitor::Snapshot;
@@ -41,6 +41,8 @@ struct Destination {
     topics: Vec<String>,
     /// The broker's address, without secrets.
     broker: String,
+    /// The consumer of an `inbox:` destination. The page shows both as one.
+    consumer: Option<String>,
     paused: bool,
     /// The live relay that leads it, or that visits its dormant store.
     relay: Option<String>,
@@ -72,24 +74,6 @@ struct Destination {
     /// The names of the figures that are estimates.
     #[schema(value_type = Vec<String>)]
     estimated: Vec<Figure>,
-}
-
-#[derive(Serialize, ToSchema)]
-struct Consumer {
-    name: String,
-    health: Health,
-    /// Null, like the other figures, if the consumer does not report it.
-    applied_per_second: Option<f64>,
-    waiting: Option<u64>,
-    /// The age of the oldest waiting message.
-    oldest_seconds: Option<u64>,
-    empty_in_seconds: Option<f64>,
-    /// How long it has not reported, if that is more than 30 s.
-    silent_seconds: Option<u64>,
-    /// Its dead letters.
-    dead: u64,
-    /// Messages that it has deferred after a failure, to try them again.
-    deferred: u64,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -175,6 +159,7 @@ fn destination(
         health: health::of_destination(d, tally, visitor.is_some(), verdict),
         topics: d.patterns.clone(),
         broker: app.services.redact(&d.broker),
+        consumer: consumer_of(&d.broker).map(String::from),
         paused: d.paused,
         relay: d.owner.clone().filter(|_| d.lead.is_some()).or(visitor),
         sent_per_second: d.lead.as_ref().map_or(0.0, |lead| lead.sent_per_second),
@@ -195,39 +180,4 @@ fn destination(
         counts_exact: tally.counts_exact,
         estimated: tally.estimated.clone(),
     }
-}
-
-fn consumers(app: &App, snapshot: &Snapshot, verdict: &Judged) -> Vec<Consumer> {
-    let (reported, inboxes) = (
-        &snapshot.overview.status.consumers,
-        &snapshot.observed.inboxes,
-    );
-    let causes = app.causes.peek();
-    let causes = causes.as_ref().map(|causes| &causes.value);
-    let known = causes
-        .iter()
-        .flat_map(|c| &c.consumers)
-        .map(|(name, _)| name);
-    let known = known.chain(verdict.checks.iter().flat_map(|c| &c.consumer));
-    let names: BTreeSet<&String> = known.chain(reported.iter().map(|c| &c.consumer)).collect();
-    let consumer = |name: &String| {
-        let status = reported.iter().find(|status| status.consumer == *name);
-        let live = status.filter(|status| status.silent_seconds.is_none());
-        let failures = inboxes.iter().flat_map(|inbox| &inbox.failures);
-        let failures = failures.filter(|one| one.consumer == *name);
-        Consumer {
-            name: name.clone(),
-            health: health::of_consumer(name, status, inboxes, verdict),
-            applied_per_second: live.and_then(|c| c.applied_per_second),
-            waiting: status.and_then(|c| c.waiting),
-            oldest_seconds: status.and_then(|c| c.behind_seconds),
-            empty_in_seconds: live
-                .filter(|c| c.waiting > Some(0))
-                .and_then(|c| c.empty_in_seconds()),
-            silent_seconds: status.and_then(|c| c.silent_seconds),
-            dead: failures.clone().map(|one| one.dead_letters).sum(),
-            deferred: failures.map(|one| one.deferred).sum(),
-        }
-    };
-    names.into_iter().map(consumer).collect()
 }

@@ -13,9 +13,9 @@ use outbox_reconcile::Plan;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
+use super::consumers::known_consumers;
 use super::input::{self, Body, Query, invalid};
 use super::jobs::{Job, JobKind, JobProgress, JobResult, JobStage, JobTarget, Large};
-use super::message::known_consumers;
 use super::report::Report;
 use super::{Reply, Shared};
 use crate::access::User;

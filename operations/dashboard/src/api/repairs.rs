@@ -1,16 +1,13 @@
-//! Retries, resends, edits and discards. Each is a job that plans, waits for a confirmation, and runs.
+//! The request for a retry, an edit or a discard. `repair_job` runs it.
 
 use std::num::NonZeroU32;
-use std::sync::Arc;
 
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use outbox_core::{Admin, InboxAdmin, TopicPattern};
+use outbox_core::TopicPattern;
 use outbox_operations::dead::edit::Patch;
-use outbox_operations::letters::repair::Ports;
-use outbox_operations::letters::{self, Letters};
-use outbox_operations::repair::{self, Action, Options, Preview, Repaired};
-use outbox_operations::{Error, dead};
+use outbox_operations::letters;
+use outbox_operations::repair::{Action, Options};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use utoipa::ToSchema;
@@ -18,15 +15,15 @@ use uuid::Uuid;
 
 use super::Shared;
 use super::input::{Body, invalid};
-use super::jobs::{Content, Job, JobChange, JobKind, JobResult, JobTarget, Large};
+use super::jobs::{Job, JobKind};
+use super::repair_job::Repair;
 use super::selection::{RepairFilter, Selection, select};
 use crate::access::User;
 use crate::app::App;
-use crate::error::{Problem, ProblemKind};
-use crate::hiding::Hiding;
-use crate::jobs::Handle;
+use crate::error::Problem;
 
-/// Set exactly one of `failure`, `filter`, `message` and `letter`. A `retry` takes none of them.
+/// Set exactly one of `failure`, `filter`, `message`, `letter` and `messages`. A `retry` without
+/// any takes only a `destination` or a `consumer`.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RepairRequest {
@@ -45,7 +42,10 @@ pub(super) struct RepairRequest {
     pub seq: Option<i64>,
     /// One dead letter of a consumer.
     pub letter: Option<String>,
-    /// Required with `message`, `filter` and `retry`. For dead letters of a consumer that reads no
+    /// These messages, at `consumer`.
+    pub messages: Option<Vec<Uuid>>,
+    pub consumer: Option<String>,
+    /// Required with `message` and `filter`. For dead letters of a consumer that reads no
     /// queue, the destination whose broker it reads, if that is not the only one that covers their
     /// topic.
     pub destination: Option<String>,
@@ -63,8 +63,8 @@ pub(super) struct RepairRequest {
     confirmed: bool,
 }
 
-/// A `retry` resends all retrying messages of a destination, and ends the backoff of its broker
-/// even if there are none. Its job has the kind `resend`.
+/// For selected messages, `retry` and `resend` are the same. Without a selection, a `retry` ends
+/// every backoff of a destination or a consumer. Its job has the kind `resend`.
 #[derive(Clone, Copy, PartialEq, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum RepairAction {
@@ -72,15 +72,6 @@ pub(super) enum RepairAction {
     Edit,
     Discard,
     Retry,
-}
-
-struct Repair {
-    app: Arc<App>,
-    admin: Arc<dyn Admin>,
-    handle: Arc<Handle>,
-    target: JobTarget,
-    options: Options,
-    confirmed: bool,
 }
 
 /// Plan a retry, a resend, an edit or a discard
@@ -119,8 +110,12 @@ pub(super) async fn create(
         let hiding = app.hiding_of(target.consumer.is_some());
         hiding.guard_patch(&topic, patch)?;
     }
-    if request.action == RepairAction::Retry && (request.try_first || request.rate.is_some()) {
-        return Err(invalid("action", "retry takes neither try_first nor rate"));
+    let is_backoff = matches!(selection, Selection::Destination | Selection::Queued(..));
+    if is_backoff && (kind == JobKind::Edit || request.try_first || request.rate.is_some()) {
+        return Err(invalid(
+            "action",
+            "this selection takes no edit, try_first or rate",
+        ));
     }
     if request.rate.is_some() && (kind != JobKind::Resend || target.consumer.is_some()) {
         return Err(invalid(
@@ -172,127 +167,5 @@ async fn republish_to(app: &App, topic: &str, named: Option<String>) -> Result<S
                 all.len()
             ),
         )),
-    }
-}
-
-impl Repair {
-    async fn run(self, selection: Selection, action: Action) -> Result<(), Problem> {
-        let (admin, stop) = (&*self.admin, &self.handle.stop);
-        let progress = |progress| self.handle.report(progress);
-        let destination = self.target.destination.as_deref().unwrap_or_default();
-        let planned = match &selection {
-            Selection::Letters(inbox, letters) => {
-                return self.run_letters(&**inbox, letters, action).await;
-            }
-            Selection::Destination => return self.run_retry(destination).await,
-            Selection::Matching(filter) => {
-                let plan = dead::repair::plan(admin, destination, filter, action, &progress);
-                stop.run_until_cancelled(plan).await
-            }
-            Selection::Message(message) => {
-                Some(dead::repair::plan_one(admin, destination, message, action).await)
-            }
-        };
-        match planned.transpose().map_err(|error| self.problem(error))? {
-            Some(plan) if self.confirmation(plan.preview()).await? => {
-                self.finish(plan.execute(admin, &self.options, stop, &progress).await)
-            }
-            _ => Ok(()),
-        }
-    }
-
-    async fn run_retry(&self, destination: &str) -> Result<(), Problem> {
-        let plan = dead::retry::plan(&*self.admin, destination, None);
-        let planned = self.handle.stop.run_until_cancelled(plan).await;
-        let Some(plan) = planned.transpose()? else {
-            return Ok(());
-        };
-        let (mut preview, mut repaired) = (Preview::default(), Repaired::default());
-        preview.messages = plan.preview().messages;
-        if !self.confirmation(&preview).await? {
-            return Ok(());
-        }
-        repaired.queued = plan.execute(&*self.admin).await?.messages;
-        self.finish(Ok(repaired))
-    }
-
-    async fn run_letters(
-        &self,
-        inbox: &dyn InboxAdmin,
-        letters: &Letters,
-        action: Action,
-    ) -> Result<(), Problem> {
-        let (stop, progress) = (&self.handle.stop, |progress| self.handle.report(progress));
-        let broker = match &self.target.destination {
-            Some(name) => Some(self.app.services.publisher(name).await?),
-            None => None,
-        };
-        let consumer = self.target.consumer.as_deref().unwrap_or_default();
-        let plan = letters::repair::plan(inbox, consumer, letters, action, &progress);
-        let planned = stop.run_until_cancelled(plan).await;
-        match planned.transpose().map_err(|error| self.problem(error))? {
-            Some(plan) if self.confirmation(plan.preview()).await? => {
-                let ports = Ports::new(&*self.admin, inbox, broker.as_deref());
-                self.finish(plan.execute(ports, &self.options, stop, &progress).await)
-            }
-            _ => Ok(()),
-        }
-    }
-
-    async fn confirmation(&self, preview: &Preview) -> Result<bool, Problem> {
-        let content = |content: &repair::Content| Content {
-            payload: self.hiding().payload(self.topic(), &content.payload),
-            headers: content.headers.clone(),
-        };
-        let change = preview.change.as_ref().map(|(before, after)| {
-            let (before, after) = (content(before), content(after));
-            Large(Arc::new(JobChange { before, after }))
-        });
-        self.handle.update(|job| job.change = change);
-        let (jobs, messages) = (&self.app.jobs, preview.messages);
-        self.handle
-            .confirmation(jobs, messages, self.confirmed)
-            .await
-    }
-
-    fn finish(&self, repaired: Result<Repaired, Error>) -> Result<(), Problem> {
-        let repaired = repaired.map_err(|error| self.problem(error))?;
-        let result = JobResult {
-            done: repaired.done,
-            failed: repaired.failed,
-            queued: repaired.queued,
-            untouched: repaired.untouched,
-            failed_message: repaired.failure.as_ref().and_then(|(id, _)| *id),
-        };
-        self.handle.update(|job| job.result = Some(result));
-        match repaired.failure {
-            Some((_, error)) => {
-                Err(ProblemKind::Failed.because(self.hiding().error(self.topic(), &error)))
-            }
-            None => Ok(()),
-        }
-    }
-
-    /// The reason why a patch does not apply, and a broker's response, can quote the payload.
-    fn problem(&self, error: Error) -> Problem {
-        let what = match &error {
-            _ if !self.hiding().restricts(self.topic()) => return error.into(),
-            Error::Uneditable { id, .. } => format!("The patch does not apply to message {id}"),
-            Error::RedriveRejected { id, .. } | Error::RedriveStopped { id, .. } => {
-                format!("The broker did not accept dead letter {id}")
-            }
-            _ => return error.into(),
-        };
-        Problem::from(error).kind.because(format!(
-            "{what}. The reason is not shown, because the payload has hidden parts."
-        ))
-    }
-
-    fn hiding(&self) -> &Hiding {
-        self.app.hiding_of(self.target.consumer.is_some())
-    }
-
-    fn topic(&self) -> &str {
-        self.target.topic.as_deref().unwrap_or("*")
     }
 }

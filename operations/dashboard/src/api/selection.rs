@@ -3,18 +3,23 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use outbox_core::{InboxAdmin, MessageDetail};
-use outbox_operations::letters::Letters;
+use outbox_core::{InboxAdmin, MessageDetail, MessageState};
+use outbox_operations::failures::repair::{self as queued, Verb};
+use outbox_operations::failures::{Filter, Site};
+use outbox_operations::letters::{self, Letters};
 use outbox_operations::{dead, search};
 use serde::Deserialize;
 use utoipa::ToSchema;
 
-use super::failures::{causes_with, find_letter};
+use super::consumers::inboxes_of;
+use super::failures::causes_with;
 use super::input::{self, invalid};
 use super::jobs::JobTarget;
+use super::letters::find_letter;
 use super::repairs::{RepairAction, RepairRequest};
 use crate::app::App;
 use crate::error::Problem;
+use crate::handlers::ID_PREFIX;
 
 /// Selects a destination's messages. A message must match every field that is set.
 #[derive(Deserialize, ToSchema)]
@@ -45,6 +50,8 @@ pub(super) enum Selection {
     Matching(Box<dead::Filter>),
     Message(Box<MessageDetail>),
     Letters(Arc<dyn InboxAdmin>, Letters),
+    /// Each of these parts of the target's consumer, in each of these inboxes.
+    Queued(Vec<Arc<dyn InboxAdmin>>, Vec<queued::Selection>),
     /// Everything that waits for the target's destination.
     Destination,
 }
@@ -67,13 +74,20 @@ pub(super) async fn select(
     let (failure, letter) = (&request.failure, &request.letter);
     let is_retry = request.action == RepairAction::Retry;
     let selection = match (failure, &request.filter, request.message, letter) {
+        (None, None, None, None) if request.consumer.is_some() && request.destination.is_none() => {
+            (target.consumer, target.retrying) = (request.consumer.clone(), true);
+            of_consumer(app, request).await?
+        }
+        _ if request.consumer.is_some() || request.messages.is_some() => {
+            let problem = "messages needs consumer, which takes no other selection";
+            return Err(invalid("body", problem));
+        }
         (None, None, None, None) if is_retry => {
             (target.destination, target.retrying) = (destination()?, true);
             Selection::Destination
         }
-        _ if is_retry => {
-            let problem = "retry takes only a destination. Hint: use resend for some messages";
-            return Err(invalid("action", problem));
+        (Some(id), None, None, None) if id.starts_with(ID_PREFIX) => {
+            of_handler(app, id, request, &mut target).await?
         }
         (Some(id), None, None, None) => {
             let counted = causes_with(app, id).await?;
@@ -134,10 +148,64 @@ pub(super) async fn select(
     {
         return Err(invalid(
             "letters",
-            "it applies only to a consumer's failure",
+            "it applies only to a consumer's dead letters",
         ));
     }
     Ok((selection, target))
+}
+
+async fn of_consumer(app: &App, request: &RepairRequest) -> Result<Selection, Problem> {
+    let in_state = |state| {
+        let mut filter = Filter::default();
+        filter.state = Some(state);
+        queued::Selection::Matching(filter)
+    };
+    let parts = match &request.messages {
+        Some(ids) => vec![queued::Selection::Ids(ids.clone())],
+        None if request.action == RepairAction::Retry => {
+            [MessageState::Retrying, MessageState::Postponed]
+                .map(in_state)
+                .into()
+        }
+        None => return Err(invalid("messages", "only a retry can leave it out")),
+    };
+    let mut inboxes = Vec::new();
+    for index in inboxes_of(app, request.consumer.as_deref().unwrap_or_default()).await? {
+        inboxes.push(app.services.inbox(index).await?);
+    }
+    Ok(Selection::Queued(inboxes, parts))
+}
+
+async fn of_handler(
+    app: &App,
+    id: &str,
+    request: &RepairRequest,
+    target: &mut JobTarget,
+) -> Result<Selection, Problem> {
+    let counted = app.handlers.get(false).await?;
+    let cause = counted.value.find(id)?;
+    (target.failure, target.topic) = (Some(id.to_owned()), Some(cause.group.topic.clone()));
+    target.consumer = Some(cause.consumer().to_owned());
+    target.retrying = cause.group.state != MessageState::Dead;
+    let inbox = app.services.inbox(cause.inbox).await?;
+    let group = queued::Selection::Matching(cause.filter());
+    if target.retrying {
+        return Ok(Selection::Queued(vec![inbox], vec![group]));
+    }
+    // As dead letters, they can also be edited and tried one first.
+    let all = queued::plan(
+        Site::Consumer(&*inbox, cause.consumer()),
+        Verb::Retry,
+        &group,
+    )
+    .await?;
+    let mut ids: BTreeSet<_> = all.entries().filter_map(|one| one.letter).collect();
+    if let Some(ticked) = &request.letters {
+        ids = &ids & &numbers(cause.inbox, ticked)?;
+    }
+    let mut filter = letters::Filter::default();
+    (filter.consumer, filter.ids) = (target.consumer.clone(), Some(ids));
+    Ok(Selection::Letters(inbox, Letters::Matching(filter)))
 }
 
 fn matching(mut filter: dead::Filter, request: &RepairRequest) -> Selection {

@@ -71,6 +71,12 @@ struct StoreSummary {
     waiting: Option<u64>,
     /// False if `waiting` is an estimate.
     waiting_exact: bool,
+    /// `waiting`, and the messages that wait for the consumers in its own inbox.
+    backlog: Option<u64>,
+    backlog_exact: bool,
+    /// Messages that the relay or those consumers are retrying.
+    retrying: Option<u64>,
+    retrying_exact: bool,
     /// Dead messages, and the dead letters in its own inbox. Null if the store was not read.
     dead: Option<u64>,
     /// False if `dead` is an estimate.
@@ -199,6 +205,10 @@ fn summary((state, headline, row): (StoreState, &str, &Row)) -> StoreSummary {
         headline: headline.to_owned(),
         waiting: figures.map(|figures| figures.waiting.value),
         waiting_exact: figures.is_none_or(|figures| figures.waiting.is_exact),
+        backlog: figures.map(|figures| figures.backlog.value),
+        backlog_exact: figures.is_none_or(|figures| figures.backlog.is_exact),
+        retrying: figures.map(|figures| figures.retrying.value),
+        retrying_exact: figures.is_none_or(|figures| figures.retrying.is_exact),
         dead: figures.map(|figures| figures.dead.value),
         dead_exact: figures.is_none_or(|figures| figures.dead.is_exact),
         relays: figures.map(|f| f.relays.clone()).unwrap_or_default(),

@@ -98,9 +98,9 @@ impl Hiding {
     }
 
     /// Returns the same rules for consumers' records, which have a broker's names and envelopes.
-    pub fn of_records(rules: &[HiddenPayload], services: &dyn Services) -> Self {
+    pub fn of_records(&self, services: &dyn Services) -> Self {
         let mut all = Vec::new();
-        for rule in rules {
+        for rule in &self.0 {
             let mut names = services.broker_topics(&rule.topics);
             names.push(rule.topics.clone());
             for topics in names {

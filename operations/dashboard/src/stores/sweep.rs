@@ -44,6 +44,9 @@ pub(crate) struct Reading {
 #[derive(Clone, Debug)]
 pub(crate) struct Figures {
     pub waiting: Count,
+    /// Like those after it, this includes the consumers in the store's own inbox.
+    pub backlog: Count,
+    pub retrying: Count,
     pub dead: Count,
     pub relays: Vec<String>,
 }
@@ -105,7 +108,11 @@ async fn examine(many: &Many, open: &OpenStore, turn: &Turn) -> Result<Read, Ope
         inboxes.push(observe_inbox(name, inbox, INBOX_TIMEOUT).await);
     }
     let mut observed = observe_reading(admin, status, inboxes).await;
-    hide(&many.hiding, &mut observed);
+    hide(
+        &many.hiding,
+        &many.hiding.of_records(services),
+        &mut observed,
+    );
     let mut found = None;
     // Only the slow checks can name the cause of a missing status.
     if turn.findings.is_none() || observed.status.is_err() {
@@ -140,10 +147,17 @@ fn figures(observed: &Observed) -> Option<Figures> {
     }
     let tallies = observed.tallies();
     let counts = |figure| tallies.iter().map(move |tally| tally.get(figure));
+    let consumers = observed.inboxes.iter().flat_map(|inbox| &inbox.overview);
+    let is_exact = !consumers.clone().any(|one| one.estimated);
     let failures = observed.inboxes.iter().flat_map(|inbox| &inbox.failures);
-    let letters = failures.map(|consumer| Count::new(consumer.dead_letters, true));
+    let letters = failures.map(|consumer| Count::new(consumer.dead_letters, is_exact));
+    let standings = observed.inboxes.iter().flat_map(|inbox| &inbox.standings);
+    let unapplied = standings.filter_map(|one| Some(Count::new(one.waiting?, is_exact)));
+    let retrying = consumers.map(|one| Count::new(one.retrying, is_exact));
     Some(Figures {
         waiting: counts(Figure::Waiting).sum(),
+        backlog: counts(Figure::Waiting).chain(unapplied).sum(),
+        retrying: counts(Figure::Retrying).chain(retrying).sum(),
         dead: counts(Figure::Dead).chain(letters).sum(),
         relays,
     })

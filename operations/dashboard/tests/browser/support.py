@@ -127,6 +127,7 @@ class Api:
         """Waits until `total` messages have failed, and returns their groups."""
         wait_for(lambda: self.get("failures?fresh=true")["total"] == total)
         self.get("overview?fresh=true")
+        self.get("handler-failures?fresh=true")
         return self.get("failures")["failures"]
 
 

@@ -195,7 +195,7 @@ def test_hidden_payloads_leak_through_no_verdict_or_renamed_record(stand: Stand)
         options = {{ topic = "events.{{topic}}" }}"""
     api = stand.start(ui, "ui")
     paths = ["overview?fresh=true", "failures?fresh=true", "letters/0-1", f"messages/{id}"]
-    seen = [api.get(path) for path in paths]
+    seen = [api.get(path) for path in [*paths, "handler-failures?fresh=true"]]
     assert "HTTP 500: [hidden]" in json.dumps(seen[0]["verdict"])
     assert seen[2]["payload"]["text"] == '{"payload":"[hidden]"}'
     assert "SECRET" not in json.dumps(seen)

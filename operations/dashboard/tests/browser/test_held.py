@@ -35,7 +35,7 @@ def held(api: Api, count: int) -> None:
 
 
 def edit_currency(page: Page, value: str) -> None:
-    press(page, "Edit and resend")
+    press(page, "Edit and retry")
     page.get_by_label("Field").fill("/payload/currency")
     page.get_by_label("New value").fill(f'"{value}"')
     press(page, "Preview")
@@ -47,7 +47,7 @@ def test_held_messages_are_edited_with_a_trial(page: Page, stand: Stand, reject_
     api = stand.start()
     held(api, 4)
     page.goto(f"{stand.url}messages/{ids[3]}")
-    expect(page.get_by_role("button", name="Edit and resend")).to_be_visible()
+    expect(page.get_by_role("button", name="Edit and retry")).to_be_visible()
     press(page, "Retry now")
     press(page, "Retry 1 message")
     sees(page, "1 message failed again at hooks.")
@@ -58,13 +58,13 @@ def test_held_messages_are_edited_with_a_trial(page: Page, stand: Stand, reject_
     held(api, 3)
     go(page, "Failures")
     page.get_by_role("link", name="currency EURO is unknown").click()
-    expect(page.get_by_role("cell", name="Held")).to_have_count(3)
+    expect(page.get_by_role("cell", name="None used")).to_have_count(3)
     check_accessibility(page)
     edit_currency(page, "EUROS")
-    press(page, "Edit and resend 3 messages")
+    press(page, "Edit and retry 3 messages")
     sees(page, "1 message failed again at hooks. 2 not sent.")
     edit_currency(page, "EUR")
-    press(page, "Edit and resend 3 messages")
+    press(page, "Edit and retry 3 messages")
     sees(page, "1 message delivered at hooks. 2 still queued.")
     wait_for(lambda: api.get("failures?fresh=true")["retrying_total"] == 0)
     accepted = sorted(stand.receiver.accepted, key=lambda order: order["n"])
@@ -83,7 +83,7 @@ def test_messages_that_only_wait_are_no_cause(page: Page, stand: Stand) -> None:
     assert [group["messages"] for group in failures["retrying"]] == [2]
     assert failures["untried"] == [{"destination": "hooks", "messages": 3}]
     assert failures["retrying_total"] == 5
-    api.post("repairs", {"action": "retry", "failure": failures["retrying"][0]["id"]}, 400)
+    assert api.repair(action="retry", failure=failures["retrying"][0]["id"])["messages"] == 2
     api.post("repairs", {"action": "retry"}, 400)
 
     page.goto(f"{stand.url}failures")
@@ -108,7 +108,7 @@ def test_retry_now_ends_a_destinations_backoff(page: Page, stand: Stand, reject_
     stand.receiver.rejected = set()
     api.get("overview?fresh=true")
     page.goto(f"{stand.url}destinations")
-    press(page, "Retry now")
+    press(page, "Retry all now")
     page.get_by_role("dialog").get_by_role("button", name="Retry").click()
     sees(page, "The relay was asked to retry")
     wait_for(lambda: len(stand.receiver.accepted) == 3)

@@ -81,7 +81,7 @@ def test_retrying_messages_have_a_cause_and_are_retried_now(page: Page, stand: S
     press(page, "Retry all now")
     press(page, "Retry 3 messages")
     wait_for(lambda: api.get("failures?fresh=true")["retrying_total"] == 0)
-    sees(page, "No message is dead or retrying")
+    sees(page, "No message is failing")
     assert sorted(order["n"] for order in stand.receiver.accepted) == [0, 1, 2, 3]
     detail = api.get("audit")["entries"][0]["detail"]
     assert (detail["cause"], detail["other_causes"]) == ("HTTP 500: no database", 1)
@@ -97,7 +97,7 @@ def test_a_repair_takes_ticked_rows_or_a_filter(page: Page, stand: Stand) -> Non
     page.goto(f"{stand.url}messages?state=dead")
     page.get_by_label(f"Select {ticked}").check()
     check_accessibility(page)
-    press(page.get_by_role("group", name="1 selected, dead at hooks"), "Edit and resend")
+    press(page.get_by_role("group", name="1 selected, dead at hooks"), "Edit and retry")
     expect(page.locator("dialog .payload")).to_contain_text('amount: "10"')
     page.get_by_label("Field").fill("/payload/amount")
     page.get_by_label("New value").click()
@@ -106,7 +106,7 @@ def test_a_repair_takes_ticked_rows_or_a_filter(page: Page, stand: Stand) -> Non
     sees(page, "The new value is not valid JSON.")
     page.get_by_label("New value").fill("10")
     press(page, "Preview")
-    press(page, "Edit and resend 1 message")
+    press(page, "Edit and retry 1 message")
     sees(page, "1 message delivered at hooks.")
     assert stand.receiver.accepted == [{"currency": "EURO", "amount": 10}]
 

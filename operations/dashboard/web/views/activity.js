@@ -1,28 +1,55 @@
-// The overview's charts, and their filters.
+// The charts, and their filters.
 
+import { get } from "../api.js";
 import { chart } from "../chart.js";
 import { h } from "../dom.js";
 import { duration } from "../format.js";
-import { navigate } from "../page.js";
-import { select } from "../widgets.js";
+import { places } from "../lifecycle.js";
+import { card } from "../widgets.js";
+import { placeFilter } from "./place.js";
 
 const RANGES = [["5m", "Live"], ["1h"], ["6h"], ["24h"], ["72h"]];
 
 /**
+ * Loads the history while `page` is open. Returns a function that draws it.
  * @param {import("../page.js").Page} page
- * @param {Api.Overview} state
+ * @param {string} [only] a consumer. Without one, the user chooses
+ * @returns {(state: Api.Overview) => HTMLElement}
  */
-export function filters(page, { destinations, consumers }) {
-  const options = [
-    ["", "Everything"],
-    ...destinations.map(({ name }) => [`destination:${name}`, `Destination ${name}`]),
-    ...consumers.map(({ name }) => [`consumer:${name}`, `Consumer ${name}`]),
-  ];
-  const kind = ["destination", "consumer"].find((kind) => page.query.has(kind));
-  const onchange = (/** @type {{target: HTMLSelectElement}} */ { target: { value } }) => {
-    const [, kind = "consumer", name] = /^(\w+):(.*)$/s.exec(value) ?? [];
-    navigate(page.link({ destination: null, consumer: null, [kind]: name }));
+export function followActivity(page, only) {
+  /** @type {Api.History | undefined} */
+  let history;
+  /** @type {number | undefined} */
+  let cursor;
+  const onCursor = (/** @type {number | undefined} */ index) => {
+    cursor = index;
+    page.redraw();
   };
+  const [range, destination] = [page.query.get("range") ?? "5m", page.query.get("destination")];
+  const consumer = only ?? page.query.get("consumer");
+  const query = { range, destination, consumer, paired: consumer && "true" };
+  page.load(async () => (history = await get("history", query)), range === "5m" ? 2 : 30);
+  return (state) => {
+    const sides =
+      destination || consumer
+        ? {
+            destinations: state.destinations.filter((d) =>
+              consumer ? d.consumer === consumer : d.name === destination,
+            ),
+            consumers: state.consumers.filter((c) => c.name === consumer),
+          }
+        : state;
+    const shown = history && endingAt(history, { ...state, ...sides });
+    return card(
+      "Activity",
+      [!only && placeFilter(page, places(state)), rangeFilter(page)],
+      h("div.charts", shown && charts(shown, page.root.clientWidth, cursor, onCursor)),
+    );
+  };
+}
+
+/** @param {import("../page.js").Page} page */
+function rangeFilter(page) {
   const ranges = RANGES.map(([range, name]) => {
     const isCurrent = range === (page.query.get("range") ?? "5m");
     return h(
@@ -31,14 +58,7 @@ export function filters(page, { destinations, consumers }) {
       name ?? range,
     );
   });
-  return [
-    select(
-      { id: "subject", "aria-label": "Charts of", onchange },
-      options,
-      kind ? `${kind}:${page.query.get(kind)}` : "",
-    ),
-    h("nav.segments", { "aria-label": "Time range" }, ranges),
-  ];
+  return h("nav.segments", { "aria-label": "Time range" }, ranges);
 }
 
 /**
@@ -46,15 +66,10 @@ export function filters(page, { destinations, consumers }) {
  * the rest of the page does.
  * @param {Api.History} history
  * @param {Api.Overview} state
- * @param {URLSearchParams} query
  * @returns {Api.History}
  */
-export function endingAt(history, state, query) {
-  const isTotal = !query.has("destination") && !query.has("consumer");
-  const destinations = state.destinations.filter(
-    (d) => isTotal || d.name === query.get("destination"),
-  );
-  const consumers = state.consumers.filter((c) => isTotal || c.name === query.get("consumer"));
+function endingAt(history, state) {
+  const { destinations, consumers } = state;
   const last = {
     at: state.measured_at,
     enqueued_per_second: state.enqueued_per_second,
@@ -72,7 +87,7 @@ export function endingAt(history, state, query) {
       consumers.map((c) => ({
         per_second: c.applied_per_second ?? 0,
         backlog: c.waiting ?? 0,
-        dead: 0,
+        dead: c.dead,
         oldest_seconds: c.oldest_seconds ?? 0,
         estimated: [],
         unreported: [
@@ -109,7 +124,7 @@ const total = (all) =>
  * @param {number | undefined} cursor
  * @param {(index?: number) => void} onCursor
  */
-export function charts({ points, since, until, step_seconds: step }, room, cursor, onCursor) {
+function charts({ points, since, until, step_seconds: step }, room, cursor, onCursor) {
   const [times, to] = [points.map((point) => Date.parse(point.at)), Date.parse(until)];
   // A young server has less than the live range, and its chart starts with what there is.
   const from =
@@ -135,6 +150,17 @@ export function charts({ points, since, until, step_seconds: step }, room, curso
     color: "none",
     values: points.map((point) => point.enqueued_per_second),
   };
+  const [atRelay, atConsumers] = [
+    line("Dead", "error", "destinations", "dead"),
+    line("Dead", "error", "consumers", "dead"),
+  ];
+  const dead = {
+    ...atRelay,
+    values: atRelay.values.map((value, at) =>
+      value == null ? atConsumers.values[at] : value + (atConsumers.values[at] ?? 0),
+    ),
+    marks: atRelay.marks?.map((mark, at) => atConsumers.marks?.[at] || mark),
+  };
   const ages = [
     line("Relay", "waiting", "destinations", "oldest_seconds"),
     line("Consumers", "ok", "consumers", "oldest_seconds"),
@@ -156,12 +182,12 @@ export function charts({ points, since, until, step_seconds: step }, room, curso
       series: [
         line("Relay", "waiting", "destinations", "backlog"),
         line("Consumers", "ok", "consumers", "backlog"),
-        line("Dead at the relay", "error", "destinations", "dead"),
+        dead,
       ],
     }),
     chart({
       ...shared,
-      title: "Oldest waiting message",
+      title: "Oldest in the backlog",
       series: ages,
       format: duration,
       unit: oldest > 7200 ? 3600 : oldest > 120 ? 60 : 1,

@@ -1,25 +1,12 @@
 // The destinations, to pause and resume, and the relays that lead them.
 
-import { call, href } from "../api.js";
 import { h } from "../dom.js";
-import { count, duration, figure, number, prose } from "../format.js";
-import { refresh } from "../page.js";
-import { retryButton } from "../repair.js";
-import { canAct, readOnlyHint } from "../session.js";
+import { duration, prose } from "../format.js";
+import { consumerPath, places } from "../lifecycle.js";
+import { readOnlyHint } from "../session.js";
 import { followOverview } from "../state.js";
-import {
-  badge,
-  button,
-  card,
-  confirm,
-  empty,
-  facts,
-  heading,
-  healthBadge,
-  loading,
-  table,
-  tally,
-} from "../widgets.js";
+import { badge, card, empty, heading, loading, table } from "../widgets.js";
+import { placeCard } from "./place.js";
 
 /** @param {import("../page.js").Page} page */
 export function destinations(page) {
@@ -33,77 +20,17 @@ export function destinations(page) {
       ),
       page.problems(),
       readOnlyHint(),
-      state ? [state.destinations.map(destination), relays(state)] : loading(page),
+      state ? [places(state).map(destination), relays(state)] : loading(page),
     ];
   });
 }
 
-/** @param {Api.Destination} d */
-function destination(d) {
-  const counts = /** @type {const} */ ([
-    "pending",
-    "retrying",
-    "parked",
-    "scheduled",
-    "dead",
-    "expired",
-  ]).map((state) =>
-    h(
-      "div",
-      h("dt", state),
-      h(
-        "dd",
-        tally(
-          d[state],
-          href("messages", { destination: d.name, state }),
-          state === "dead" ? "error" : "plain",
-          d.estimated.includes(state),
-        ),
-      ),
-    ),
-  );
-  const toggle =
-    canAct() &&
-    button(d.paused ? "Resume" : "Pause", d.paused ? "play" : "pause", {
-      onclick: () => confirmToggle(d),
-    });
-  return card(
-    d.name,
-    [healthBadge(d.health), retryButton(d), toggle],
-    h("dl.counts", h("div", h("dt", "Sent/s"), h("dd", number(d.sent_per_second))), counts),
-    facts([
-      ["State", prose(d.health.summary)],
-      ["Waiting", d.waiting ? waiting(d) : null],
-      ["Topics", h("span.mono", d.topics.join(", "))],
-      ["Broker", h("span.mono", d.broker)],
-      ["Led by", d.relay ?? "No relay"],
-      [
-        "Blocked keys",
-        d.blocked_keys ? figure(d.blocked_keys, d.estimated.includes("blocked_keys")) : null,
-      ],
-    ]),
-  );
-}
-
-/** @param {Api.Destination} d */
-function waiting(d) {
-  const resending = figure(d.resending, d.estimated.includes("resending"));
-  return [
-    figure(d.waiting, !d.waiting_exact),
-    d.resending > 0 && `, of which ${resending} in a resend`,
-    `, the oldest for ${duration(d.oldest_waiting_seconds)}`,
-  ];
-}
-
-/** @param {Api.Destination} d */
-function confirmToggle({ name, paused, waiting, waiting_exact: isExact }) {
-  const verb = paused ? "Resume" : "Pause";
-  const text = paused
-    ? `The relay continues where it stopped, with ${isExact ? "" : "about "}${count(waiting, "waiting message")}.`
-    : "The relay stops sending within a second. New messages wait, and none is lost.";
-  confirm(`${verb} delivery to ${name}?`, text, `${verb} ${name}`, () =>
-    call("POST", `destinations/${name}/${verb.toLowerCase()}`).finally(refresh),
-  );
+/** @param {import("../lifecycle.js").Place} place */
+function destination(place) {
+  const link =
+    place.consumers.length > 0 &&
+    h("a.button", { href: consumerPath(place.name) }, "Show the consumer");
+  return place.destinations.length > 0 && placeCard(place, place.name, link);
 }
 
 /** @param {Api.Overview} state */

@@ -2,13 +2,25 @@
 
 import { ApiError, get, href, reason } from "../api.js";
 import { h } from "../dom.js";
-import { ago, count, number, time } from "../format.js";
+import { ago, count, due, number, prose } from "../format.js";
 import { icon } from "../icons.js";
 import { payloadView } from "../payload.js";
 import { contentOf, failureSubject, repairButtons } from "../repair.js";
 import { canAct, readOnlyHint } from "../session.js";
 import { Ticks } from "../ticks.js";
-import { button, card, dialog, empty, facts, heading, loading, notice, table } from "../widgets.js";
+import { traceView } from "../trace.js";
+import {
+  button,
+  card,
+  copy,
+  dialog,
+  empty,
+  facts,
+  heading,
+  loading,
+  notice,
+  table,
+} from "../widgets.js";
 import { failureCard } from "./failures.js";
 
 /** @param {import("../page.js").Page} page */
@@ -16,7 +28,7 @@ export function failure(page) {
   /** @type {Api.FailurePage | null | undefined} Null if no message has this cause. */
   let found;
   /** @type {Ticks<Api.FailedMessage>} */
-  const ticks = new Ticks(page, (m) => m.seq ?? m.letter);
+  const ticks = new Ticks(page, (m) => m.seq ?? m.letter ?? m.id);
   page.show(() => {
     const top = [
       h("a.back", { href: "failures" }, icon("back"), "Failures"),
@@ -32,7 +44,7 @@ export function failure(page) {
           empty(
             "none",
             "No message has this cause now",
-            "They may have been delivered or discarded. ",
+            "They may have succeeded, or been discarded. ",
             others,
             ".",
           ),
@@ -55,13 +67,17 @@ export function failure(page) {
       ),
       h("div.mono.muted.clip.preview", { title: m.error }, m.error),
       retrying && !m.attempts
-        ? h("span", { title: "Its failures use no attempts" }, "Held")
+        ? h("span", { title: "Its failures use no attempts" }, "None used")
         : number(m.attempts),
-      m.next_attempt_at ? time(m.next_attempt_at) : ago(m.failed_at),
+      m.next_attempt_at ? due(m.next_attempt_at) : ago(m.failed_at),
+      number(m.behind),
       m.letter && button("Record", null, { onclick: () => showLetter(m.letter ?? "") }),
     ]);
     const when = retrying ? "#Next attempt" : "#Last attempt";
-    const columns = ["Message", "Error", "#Attempts", when, "_Content"].slice(0, consumer ? 5 : 4);
+    const columns = ["Message", "Error", "#Attempts", when, "#Blocks", "_Content"].slice(
+      0,
+      !consumer ? 4 : retrying ? 5 : 6,
+    );
     const footer = h(
       "footer",
       h("span.muted.grow", `Oldest first. Examined ${count(examined, "failure")} for this page.`),
@@ -80,7 +96,14 @@ export function failure(page) {
       ),
       footer,
     );
-    return [top, page.problems(), readOnlyHint(), failureCard(found.failure, false), list];
+    return [
+      top,
+      page.problems(),
+      readOnlyHint(),
+      failureCard(found.failure, false),
+      found.sample && sample(found.sample),
+      list,
+    ];
   });
   page.load(async () => {
     found = await get(`failures/${page.id}`, { after: page.query.get("after"), limit: 25 }).catch(
@@ -89,7 +112,30 @@ export function failure(page) {
         throw error;
       },
     );
-  }, 15);
+  }, 5);
+}
+
+/** @param {Api.FailureSample} sample */
+function sample({ id, error, trace }) {
+  const aside = [
+    id && h("a.mono", { href: `messages/${id}` }, id),
+    trace && copy("Copy the stack trace", trace),
+  ];
+  const note =
+    trace === "[hidden]"
+      ? prose(
+          "A rule in `ui.hidden_payloads` hides this topic's errors. `outbox failures` shows them.",
+        )
+      : !trace && "The consumer recorded no stack trace for this error.";
+  return card(
+    "Error and stack trace",
+    aside,
+    h(
+      "div.padded.stack",
+      h("p.error-text", error),
+      note ? h("p.muted", note) : traceView(trace ?? ""),
+    ),
+  );
 }
 
 /**
@@ -109,7 +155,10 @@ function ticked(failure, rows) {
     h("strong", `${number(rows.length)} selected`),
     repairButtons({
       ...failureSubject(failure),
-      target: { failure: failure.id, ...only },
+      target:
+        failure.consumer && failure.retrying
+          ? { consumer: failure.consumer, messages: rows.map((m) => m.id ?? "") }
+          : { failure: failure.id, ...only },
       messages: rows.length,
       error: first.error,
       example: () => contentOf(first, failure.destination),

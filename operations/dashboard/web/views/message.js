@@ -6,7 +6,7 @@ import { bytes, time } from "../format.js";
 import { icon } from "../icons.js";
 import { difference } from "../patch.js";
 import { payloadView } from "../payload.js";
-import { badge, card, facts, heading, iconButton, loading, unreadInboxes } from "../widgets.js";
+import { badge, card, copy, facts, heading, loading, unreadInboxes } from "../widgets.js";
 import { timeline } from "./timeline.js";
 
 /** @param {import("../page.js").Page} page */
@@ -18,7 +18,7 @@ export function message(page) {
     if (m)
       return [
         back(),
-        heading(m.topic, [h("span.mono", m.id), copy("Copy the ID", m.id)]),
+        heading(m.type, [h("span.mono", m.id), copy("Copy the ID", m.id)]),
         page.problems(),
         unreadInboxes(m.unread_inboxes),
         body(m),
@@ -39,17 +39,10 @@ export function message(page) {
   );
 }
 
-/**
- * Browsers have a clipboard API only on HTTPS and on loopback.
- * @param {string} title
- * @param {string} text
- */
-const copy = (title, text) =>
-  isSecureContext && iconButton(title, "copy", () => navigator.clipboard.writeText(text));
-
 /** @param {Api.Message} m */
 function body(m) {
   const details = facts([
+    ["Topic", h("span.mono", m.topic)],
     [
       "Key",
       m.key != null

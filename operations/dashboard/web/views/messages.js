@@ -3,12 +3,10 @@
 import { get, href } from "../api.js";
 import { h, submit } from "../dom.js";
 import { count, label, time } from "../format.js";
+import { DELIVERY_STATES, TONES, hasArrived, total } from "../lifecycle.js";
 import { navigate } from "../page.js";
-import { contentOf, repairButtons } from "../repair.js";
-import { canAct } from "../session.js";
 import { Ticks } from "../ticks.js";
 import {
-  STATE_TONES,
   badge,
   button,
   empty,
@@ -18,7 +16,9 @@ import {
   notice,
   select,
   table,
+  unreadInboxes,
 } from "../widgets.js";
+import { failuresOf, repairs } from "./bulk.js";
 
 /** Requests that "Search further" makes before it asks again. */
 const STEPS = 10;
@@ -27,8 +27,8 @@ const STEPS = 10;
 export function messages(page) {
   /** @type {Api.MessagePage | undefined} */
   let found;
-  /** @type {string[][]} */
-  let destinations = [];
+  /** @type {Api.Overview | undefined} */
+  let overview;
   let [isSearching, isStopped] = [false, false];
   /** @type {Ticks<Api.MessageSummary>} */
   const ticks = new Ticks(page, (m) => m.seq);
@@ -79,8 +79,10 @@ export function messages(page) {
 
   page.show(() => [
     heading("Messages", "Everything that was committed and is still retained, newest first."),
-    filters(page, destinations),
+    filters(page, overview?.destinations.map(({ name }) => [name]) ?? []),
     page.problems(),
+    overview && atConsumers(overview, page.query.get("state")),
+    found && unreadInboxes(found.unread_inboxes),
     !!found?.skipped_topics.length &&
       notice(
         "none",
@@ -97,11 +99,29 @@ export function messages(page) {
       : loading(page),
   ]);
   page.load(async () => (found = await get("messages", page.query)));
-  page.load(
-    async () =>
-      (destinations = /** @type {Api.Overview} */ (await get("overview")).destinations.map(
-        ({ name }) => [name],
-      )),
+  page.load(async () => (overview = await get("overview")));
+}
+
+/**
+ * The search knows only the states at destinations, so this names what it leaves out.
+ * @param {Api.Overview} overview
+ * @param {string | null} wanted
+ */
+function atConsumers({ consumers }, wanted) {
+  const name = Object.entries(DELIVERY_STATES).find(([known]) => known === wanted)?.[1][1];
+  const state = /** @type {const} */ (["waiting", "retrying", "postponed", "blocked", "dead"]).find(
+    (one) => one === name,
+  );
+  const [messages] = state ? total({ consumers, destinations: [] }, state) : [0];
+  const url =
+    state === "waiting" || state === "blocked" ? "consumers" : href("failures", { state });
+  return (
+    messages > 0 &&
+    notice(
+      "warning",
+      `This search leaves out ${count(messages, `${state} message`)} at consumers.`,
+      h("a.button", { href: url }, "Show them"),
+    )
   );
 }
 
@@ -120,16 +140,16 @@ function filters({ query }, destinations) {
       autocapitalize: "none",
       spellcheck: "false",
     });
-  const states = Object.keys(STATE_TONES).map((state) => [state, label(state)]);
+  const states = Object.entries(DELIVERY_STATES).map(([state, [, name]]) => [state, label(name)]);
   return h(
     "form.card.filters",
     { role: "search", onsubmit: submit((fields) => navigate(href("messages", fields))) },
     field("Message ID", input("id", "UUID")),
     field("Key", input("key", "Exact key")),
-    field("Topic", input("topic", "orders.*")),
+    field("Topic", input("topic", "A name or a pattern")),
     field("Payload text", input("text", "Case matters")),
     field(
-      "State",
+      "State at a destination",
       select({ name: "state", id: "state" }, [["", "Any"], ...states], query.get("state")),
     ),
     field(
@@ -147,69 +167,6 @@ function filters({ query }, destinations) {
       button("Search", "search", { type: "submit", id: "search" }, "primary"),
       query.size > 0 && h("a.button", { href: "messages" }, "Clear"),
     ),
-  );
-}
-
-/** @param {Api.MessageSummary} message */
-const failuresOf = ({ deliveries }) =>
-  deliveries.flatMap(({ destination, state }) =>
-    state === "dead" || state === "retrying" ? [{ destination, state }] : [],
-  );
-
-/**
- * Returns the buttons for the ticked rows, or else for all that match the filters. Each repair has
- * one destination and one state.
- * @param {Api.MessageSummary[]} messages
- * @param {Ticks<Api.MessageSummary>} ticks
- * @param {URLSearchParams} query
- */
-function repairs(messages, ticks, query) {
-  const failed = messages.filter((m) => failuresOf(m).length);
-  if (!canAct() || !failed.length) return null;
-  const ticked = ticks.among(failed);
-  const given = (/** @type {string} */ name) => query.get(name) || undefined;
-  // A repair cannot select by these two.
-  const rows = ticked.length || given("id") || given("text") ? ticked : failed;
-  const isShown = (/** @type {Api.DeliverySummary} */ { destination, state }) =>
-    destination === (given("destination") ?? destination) && state === (given("state") ?? state);
-  const kinds = rows.flatMap(failuresOf).filter(isShown);
-  const distinct = new Map(kinds.map((kind) => [`${kind.state} at ${kind.destination}`, kind]));
-  const lines = [...distinct].map(([name, { destination, state }]) => {
-    const own = rows.filter((m) =>
-      m.deliveries.some((d) => d.destination === destination && d.state === state),
-    );
-    const topics = new Set(own.map((m) => m.topic));
-    const filter = ticked.length
-      ? { state, topic: topics.size === 1 ? own[0]?.topic : undefined }
-      : {
-          state,
-          topic: given("topic"),
-          key: given("key"),
-          since: given("since"),
-          until: given("until"),
-        };
-    const title = ticked.length
-      ? `${own.length} selected, ${name}`
-      : `All that match and are ${name}`;
-    return h(
-      "div.actions",
-      { role: "group", "aria-label": title },
-      h("span.muted", title),
-      repairButtons({
-        target: { destination, filter, seqs: ticked.length ? own.map((m) => m.seq) : undefined },
-        topic: filter.topic ?? "*",
-        isLetter: false,
-        isRetrying: state === "retrying",
-        messages: ticked.length ? own.length : Infinity,
-        error: "",
-        example: () => contentOf(own[0] ?? {}, destination),
-      }),
-    );
-  });
-  return h(
-    "div.bulk",
-    ticks.box(failed, "Select the dead and retrying on this page", true),
-    h("div.stack", lines),
   );
 }
 
@@ -233,18 +190,25 @@ function results({ messages, next }, ticks) {
       failuresOf(m).length > 0 && ticks.box([m], `Select ${m.id}`),
       h(
         "div",
-        h("a.name", { href: href(`messages/${m.id}`, { seq: m.seq }) }, m.topic),
-        h("div.mono.muted.clip", m.key ?? "no key"),
+        h("a.name", { href: href(`messages/${m.id}`, { seq: m.seq }) }, m.type),
+        h("div.mono.muted.clip", m.type !== m.topic && `${m.topic} · `, m.key ?? "no key"),
       ),
     ),
-    h(
-      "div.badges",
-      m.deliveries.length
-        ? m.deliveries.map((d) => badge(STATE_TONES[d.state], `${d.destination}: ${d.state}`))
-        : badge("none", "No destination"),
-    ),
+    h("div.badges", states(m)),
     h("div.mono.muted.clip.preview", m.preview ?? "(binary or hidden)"),
     time(m.enqueued_at),
   ]);
-  return table(["Topic and key", "State", "Payload", "#Enqueued"], rows);
+  return table(["Type and key", "State", "Payload", "#Enqueued"], rows);
+}
+
+/** @param {Api.MessageSummary} message */
+function states({ deliveries, consumers }) {
+  const underWay = deliveries.filter((d) => !hasArrived(d, consumers));
+  return [
+    !deliveries.length && badge("none", "No destination"),
+    underWay.map(({ destination, state }) =>
+      badge(DELIVERY_STATES[state][0], `${destination}: ${DELIVERY_STATES[state][1]}`),
+    ),
+    consumers.map(({ consumer, state }) => badge(TONES[state], `${consumer}: ${state}`)),
+  ];
 }

@@ -143,7 +143,7 @@ function results(page, { stores, counts, next }, isOld) {
     h("a.button", { href: page.link({ offset: to > 0 ? to : null }), id: text }, text);
   return [
     table(
-      ["Store", "State", "#Waiting", "#Dead", "Relay", "#Read"],
+      ["Store", "State", "#Backlog", "#Retrying", "#Dead", "Relay", "#Read"],
       stores.map((store) => row(isOld ? outdated(store) : store)),
     ),
     h(
@@ -164,13 +164,14 @@ const outdated = (store) =>
 
 /** @param {Api.StoreSummary} store */
 function row(store) {
-  const { name, server, state, headline, waiting, dead, relays, read_at: at } = store;
+  const { name, server, state, headline, backlog, retrying, dead, relays, read_at: at } = store;
   // Each store has a page of its own, which the target makes the browser load.
   const link = { href: `stores/${encodeURIComponent(name)}/`, target: "_self" };
   return [
     h("div", h("a", link, h("strong", name)), h("div.muted.mono", server)),
     h("div.finding", badge(...STATES[state]), h("span", prose(capital(headline)))),
-    h(waiting ? "span" : "span.muted", figure(waiting, !store.waiting_exact)),
+    h(backlog ? "span" : "span.muted", figure(backlog, !store.backlog_exact)),
+    h(retrying ? "span.tally.warning" : "span.muted", figure(retrying, !store.retrying_exact)),
     h(dead ? "span.tally.error" : "span.muted", figure(dead, !store.dead_exact)),
     relays.length ? relays.map((relay) => h("div.clip", { title: relay }, relay)) : "–",
     h("span.muted", ago(at)),

@@ -4,12 +4,16 @@ import { get } from "../api.js";
 import { h } from "../dom.js";
 import { count, label, time } from "../format.js";
 import { icon } from "../icons.js";
+import { DELIVERY_STATES, TONES, consumerPath, hasArrived } from "../lifecycle.js";
 import { repairButtons } from "../repair.js";
-import { STATE_TONES, badge } from "../widgets.js";
+import { rerunOne } from "../rerun.js";
+import { canAct } from "../session.js";
+import { traceView } from "../trace.js";
+import { badge, button } from "../widgets.js";
 
 /** @import { Child } from "../dom.js" */
 /** @import { Action } from "../repair.js" */
-/** @typedef {{at: string, text: string, error?: string | null}} Happening */
+/** @typedef {{at?: string | null, text: string, error?: string | null}} Happening */
 
 /** @type {Record<Api.MessageState, Action[]>} */
 const ACTIONS = {
@@ -34,27 +38,23 @@ function stop(tone, title, state, events, ...rest) {
   const event = (/** @type {Happening} */ { at, text, error }) =>
     h(
       "li",
-      h("div.event", h("span", text), h("span.muted", time(at, 23))),
+      h("div.event", h("span", text), at && h("span.muted", time(at, 23))),
       error && h("p.error-text", error),
     );
-  const sorted = events.toSorted((a, b) => Date.parse(a.at) - Date.parse(b.at));
   return h(
     `li.stop.${tone}`,
     icon(tone),
     h(
       "div.grow",
       h("div.event", h("h3", title), state && badge(tone, state)),
-      h("ul", sorted.map(event)),
+      h("ul", events.map(event)),
       ...rest,
     ),
   );
 }
 
-/**
- * @param {Api.Message} m
- * @param {Api.Delivery} d
- */
-function delivery(m, d) {
+/** @param {Api.Delivery} d */
+function deliveryEvents(d) {
   /** @type {Happening[]} */
   const events = d.attempts.map(({ at, number, error }) => ({
     at,
@@ -62,17 +62,30 @@ function delivery(m, d) {
     error,
   }));
   if (d.edit) events.push({ at: d.edit.at, text: "Edited by an operator" });
-  if (d.sent_by) events.push({ at: d.sent_by, text: "Acknowledged by the broker, no later than" });
+  if (d.sent_by)
+    events.push({
+      at: d.sent_by,
+      text: `${d.consumer ? "Added to its queue" : "Acknowledged by the broker"}, no later than`,
+    });
   if (d.since) {
     const error = d.last_error === d.attempts.at(-1)?.error ? null : d.last_error;
     if (error || d.state !== "retrying")
       events.push({
         at: d.since,
-        text: label(d.state),
+        text: label(DELIVERY_STATES[d.state][1]),
         error,
       });
   }
   if (d.next_attempt_at) events.push({ at: d.next_attempt_at, text: "Next attempt" });
+  return events.sort((a, b) => Date.parse(a.at ?? "") - Date.parse(b.at ?? ""));
+}
+
+/**
+ * @param {Api.Message} m
+ * @param {Api.Delivery} d
+ */
+function delivery(m, d) {
+  const [tone, state] = DELIVERY_STATES[d.state];
   const note =
     d.state === "parked"
       ? "It waits for an earlier message with the same key."
@@ -81,7 +94,7 @@ function delivery(m, d) {
   const subject = {
     target,
     topic: m.topic,
-    isLetter: false,
+    isDone: state.startsWith("done"),
     isRetrying: d.state === "retrying",
     messages: 1,
     error: d.last_error ?? "",
@@ -89,47 +102,95 @@ function delivery(m, d) {
   };
   const title = [h("span.muted", "Destination "), d.destination];
   return stop(
-    STATE_TONES[d.state],
+    tone,
     title,
-    label(d.state),
-    events,
+    label(state),
+    deliveryEvents(d),
     note && h("p.muted", note),
-    ACTIONS[d.state].length > 0 && repairButtons(subject, ACTIONS[d.state]),
+    repairButtons(subject, ACTIONS[d.state]),
   );
 }
 
-/** @param {Api.Consumption} consumption */
-function consumer({ consumer, applied_at: applied, queued, letters }) {
+/** @param {Api.Consumption} c */
+function handlerEvents(c) {
   /** @type {Happening[]} */
-  const events = letters.map(({ failed_at: at, attempts, error }) => ({
+  const events = c.letters.map(({ failed_at: at, attempts, error }) => ({
     at,
     text: `Dead after ${count(attempts, "attempt")}`,
     error,
   }));
-  const [title, last] = [[h("span.muted", "Consumer "), consumer], letters.at(-1)];
-  if (queued) return stop("waiting", title, "In its queue", events);
-  if (applied || !last)
-    return stop("ok", title, "Applied", [
-      ...events,
-      { at: applied ?? "", text: "Committed to its inbox" },
-    ]);
-  const example = () => get(`letters/${last.id}`);
+  const last = events.at(-1);
+  // Unlike the dead letter's, this error is apart from its trace.
+  if (last && c.state === "dead") last.error = c.error ?? last.error;
+  else if (c.error) {
+    const text =
+      c.state === "postponed" ? "Postponed by its handler" : `Attempt ${c.attempts} failed`;
+    events.push({ at: c.failed_at, text, error: c.error });
+  }
+  if (c.next_attempt_at) events.push({ at: c.next_attempt_at, text: "Next attempt" });
+  if (c.applied_at) events.push({ at: c.applied_at, text: "Applied by its handler" });
+  return events;
+}
+
+/**
+ * @param {Api.Message} m
+ * @param {Api.Consumption} c
+ */
+function handlerRepairs(m, { consumer, state, letters, applied_at: applied, has_queue: hasQueue }) {
+  const rerun = button("Rerun", "rerun", { onclick: () => rerunOne(consumer, m.id) });
+  if (state === "done") return canAct() && hasQueue && applied && h("div.actions", rerun);
+  const letter = state === "dead" ? letters.at(-1) : undefined;
+  if (!letter && !hasQueue) return null;
   const subject = {
-    target: { letter: last.id },
-    topic: last.topic,
-    isLetter: true,
+    target: letter ? { letter: letter.id } : { consumer, messages: [m.id] },
+    topic: letter?.topic ?? m.topic,
+    consumer,
+    isRetrying: !letter,
     messages: 1,
-    error: last.error,
-    example,
+    error: letter?.error ?? "",
+    example: () => get(`letters/${letter?.id}`),
   };
-  return stop("error", title, "Dead", events, repairButtons(subject));
+  const hasFailed = letter || state === "retrying" || state === "postponed";
+  return repairButtons(subject, hasFailed ? undefined : ["discard"]);
+}
+
+/**
+ * @param {Api.Message} m
+ * @param {Api.Consumption} c
+ */
+function consumer(m, c) {
+  const state = c.state ?? "waiting";
+  const isDiscarded = state === "done" && !c.applied_at;
+  // The relay records its success afterwards, when a quick handler has already finished.
+  const bounded = (/** @type {Api.Delivery} */ d) =>
+    Date.parse(c.applied_at ?? "") < Date.parse(d.sent_by ?? "")
+      ? { ...d, sent_by: c.applied_at }
+      : d;
+  const handedOver = m.deliveries
+    .filter((d) => hasArrived(d, [c]))
+    .map(bounded)
+    .flatMap(deliveryEvents);
+  return stop(
+    isDiscarded ? "none" : TONES[state],
+    [h("span.muted", "Consumer "), h("a", { href: consumerPath(c.consumer) }, c.consumer)],
+    label(state) + (state !== "done" ? "" : isDiscarded ? " (discarded)" : " (applied)"),
+    [...handedOver, ...handlerEvents(c)],
+    c.trace && h("details", { open: true }, h("summary", "Stack trace"), traceView(c.trace)),
+    c.behind > 0 && h("p.muted", `It blocks ${count(c.behind, "later message")} of its key.`),
+    c.blocked_by &&
+      h(
+        "p.muted",
+        "It waits for ",
+        h("a", { href: `messages/${c.blocked_by}` }, "an earlier message of its key"),
+        ".",
+      ),
+    handlerRepairs(m, c),
+  );
 }
 
 /** @param {Api.Message} m */
 export function timeline(m) {
-  const reached = m.consumers.filter(
-    ({ applied_at: applied, queued, letters }) => applied || queued || letters.length,
-  );
+  const reached = m.consumers.filter(({ state }) => state);
   const others = m.consumers.filter((one) => !reached.includes(one)).map((one) => one.consumer);
   const absent = "Not received yet, expired, not a reader of this topic, or pruned from the inbox.";
   return h(
@@ -138,9 +199,9 @@ export function timeline(m) {
       { at: m.enqueued_at, text: "Enqueued in the service's transaction" },
     ]),
     m.deliveries.length
-      ? m.deliveries.map((d) => delivery(m, d))
+      ? m.deliveries.map((d) => !hasArrived(d, reached) && delivery(m, d))
       : stop("warning", "No destination covers this topic", "", []),
-    reached.map(consumer),
+    reached.map((c) => consumer(m, c)),
     others.length > 0 &&
       stop(
         "none",

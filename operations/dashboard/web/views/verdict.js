@@ -2,8 +2,9 @@
 
 import { href } from "../api.js";
 import { h } from "../dom.js";
-import { ago, capital, count, prose } from "../format.js";
+import { ago, capital, count, figure, prose } from "../format.js";
 import { icon } from "../icons.js";
+import { TONES, consumerPath, sum } from "../lifecycle.js";
 import { button, card } from "../widgets.js";
 
 /** @type {Record<Api.VerdictState, [Api.Severity, string]>} */
@@ -16,6 +17,7 @@ const STATES = {
 
 /** Problems that the headline lists. The card with all checks has the others. */
 const PROBLEMS_MAX = 8;
+const CAUSES_MAX = 4;
 
 /**
  * Returns the page that shows more about a finding, if there is one.
@@ -25,6 +27,7 @@ function pageOf({ check, destination, consumer, state }) {
   if (check === "reconciliation") return href("reconcile", { destination });
   if (check === "dead" || check === "dead_letters")
     return href("failures", { destination, consumer });
+  if (consumer) return consumerPath(consumer);
   if (check === "waiting")
     return state === "error" ? "destinations" : href("failures", { destination });
   return check === "relays" ? "destinations" : null;
@@ -66,47 +69,54 @@ export function headline({ state, headline, problems }) {
 }
 
 /**
- * The causes were counted at another time than `state`. Where the two differ, a cause has its share
- * in place of a number.
- * @param {Api.FailureList} list
+ * A destination's causes can be minutes older than `state`. Where the two differ, a cause has its
+ * share in place of a number.
+ * @param {{groups: Api.Failure[], untried: Api.Untried[]}} failures
  * @param {Api.Overview} state
  */
-export function causes({ failures, retrying, untried }, { destinations, consumers }) {
+export function causes({ groups, untried }, { destinations, consumers }) {
   const now = (/** @type {Api.Failure} */ f) =>
-    (f.destination
-      ? destinations.find(({ name }) => name === f.destination)?.[f.retrying ? "retrying" : "dead"]
-      : consumers.find(({ name }) => name === f.consumer)?.dead) ?? 0;
+    destinations.find(({ name }) => name === f.destination)?.[f.retrying ? "retrying" : "dead"];
   const amount = (/** @type {Api.Failure} */ f) => {
-    const then = (f.retrying ? [...retrying, ...untried] : failures)
-      .filter(
-        (g) =>
-          g.destination === f.destination && ("consumer" in g ? g.consumer === f.consumer : true),
-      )
-      .reduce((sum, g) => sum + g.messages, 0);
+    if (f.consumer) return (f.estimated ? "~" : "") + count(f.messages);
+    const alike = [...groups.filter((g) => g.state === f.state), ...(f.retrying ? untried : [])];
+    const then = sum(alike.filter((g) => g.destination === f.destination).map((g) => g.messages));
     const share = Math.max(1, Math.round((100 * f.messages) / then));
     return then === now(f) ? count(f.messages) : `${share} % of the messages`;
   };
-  const row = (/** @type {Api.Failure} */ f) => {
-    const tone = f.retrying ? "warning" : "error";
-    const where = f.destination ? `at ${f.destination}` : `at consumer ${f.consumer}`;
-    return h(
-      `a.issue.${tone}`,
-      { href: `failures/${f.id}` },
-      icon(tone),
+  const row = (/** @type {Api.Failure} */ f) =>
+    h(
+      `a.issue.${TONES[f.state]}`,
+      { href: `failures/${f.id}`, "data-key": f.id },
+      icon(TONES[f.state]),
       h(
         "div.grow",
-        h("strong", `${amount(f)} ${f.retrying ? "retrying" : "dead"} ${where}`),
+        h("strong", `${amount(f)} ${f.state} at ${f.destination ?? f.consumer}`),
+        h(
+          "span.muted",
+          ` · ${f.type ?? f.topic}`,
+          !!f.behind && ` · ${figure(f.behind, f.estimated)} blocked`,
+        ),
         h("p.mono", f.cause),
       ),
       icon("next"),
     );
+  // A consumer's only cause takes the figures that the rest of the page shows.
+  const aligned = (/** @type {Api.Failure} */ f) => {
+    const c = consumers.find(({ name }) => name === f.consumer);
+    const isOnly =
+      f.state === "retrying" && !groups.some((g) => g !== f && g.consumer === f.consumer);
+    return isOnly && c?.retrying && c.counts_exact
+      ? { ...f, messages: c.retrying, behind: c.blocked }
+      : f;
   };
-  const largest = [...failures, ...retrying]
-    .filter(now)
-    .sort((a, b) => b.messages - a.messages)
-    .slice(0, 3);
-  const all = h("a", { href: "failures" }, "Show all");
-  return largest.length > 0 && card("Most frequent causes", all, largest.map(row));
+  const current = groups.filter((f) => f.consumer || now(f)).map(aligned);
+  const all = h(
+    "a",
+    { href: "failures" },
+    current.length > CAUSES_MAX ? `Show all ${current.length}` : "Show all",
+  );
+  return current.length > 0 && card("Failures", all, current.slice(0, CAUSES_MAX).map(row));
 }
 
 /**

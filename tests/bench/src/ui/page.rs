@@ -15,7 +15,14 @@ use tokio::process::{Child, Command};
 use crate::rig::{Rig, outbox};
 
 /// What the overview requests, and how often (`operations/dashboard/web/views/overview.js`).
-const OVERVIEW: [&str; 5] = ["overview", "history", "failures", "doctor", "jobs"];
+const OVERVIEW: [&str; 6] = [
+    "overview",
+    "history",
+    "failures",
+    "handler-failures",
+    "doctor",
+    "jobs",
+];
 const REFRESH: Duration = Duration::from_secs(2);
 
 /// A running dashboard. It is killed when this is dropped.

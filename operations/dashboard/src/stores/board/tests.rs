@@ -38,6 +38,8 @@ async fn sweep(board: &mut Board, seconds: u64, state: impl Fn(&str) -> State) -
             headline: String::new(),
             figures: (state != State::Unknown).then_some(Figures {
                 waiting: Default::default(),
+                backlog: Default::default(),
+                retrying: Default::default(),
                 dead: Default::default(),
                 relays: Vec::new(),
             }),
