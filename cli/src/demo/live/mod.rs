@@ -1,9 +1,10 @@
 //! `outbox demo --ui`: a shop that keeps running, with two failures to repair in the dashboard.
 //!
 //! A faulty release has enqueued orders that the broker rejects (`registry`), and a carrier's
-//! outage has made one consumer dead-letter some others (`shop`).
+//! outage has made one consumer dead-letter some others (`shipping`).
 
 mod registry;
+mod shipping;
 mod shop;
 
 use std::collections::BTreeMap;
@@ -38,12 +39,12 @@ url = "sqlite:@/shop.db"
 
 [[destination]]
 name = "orders"
-topics = ["orders.*"]
+topics = ["orders"]
 broker = "log:@/orders"
 
 [[destination]]
 name = "payments"
-topics = ["payments.*"]
+topics = ["payments"]
 broker = "log:@/payments"
 
 [[inbox]]
@@ -71,7 +72,7 @@ never_pruned = true
 
 [ui]
 allow_actions = true
-hidden_payloads = ["payments.*:/card/number"]
+hidden_payloads = ["payments:/card/number"]
 "#;
 
 /// Runs the demo until SIGTERM or SIGINT.
@@ -198,8 +199,8 @@ fn announce(url: &str, output: Output) -> Result<(), Problem> {
     output.emit(&json!({ "url": url }), |_| {
         format!(
             "A shop is taking orders, and something is wrong. Open its dashboard:\n\n    {url}\n\n\
-             1. Find out why {} orders are dead. Edit them, and send them again.\n\
-             2. Resend the {UNSHIPPED} orders that the shipping consumer could not apply.\n\
+             1. Find out why {} orders are dead. Edit and retry them.\n\
+             2. Read the stack trace of the shipping handler, and retry its {UNSHIPPED} orders.\n\
              3. Reconcile, to show that every order was applied.\n\n\
              Press Ctrl-C to stop. The demo's files are then deleted.",
             thousands(REJECTED)

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use outbox_consumer::{Consumer, HandlerError};
-use outbox_core::{InvalidMessage, Message, Source};
+use outbox_consumer::Consumer;
+use outbox_core::{InvalidMessage, Message, Source, TYPE_HEADER};
 use outbox_sqlite::{Outbox, SqliteInbox};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -16,6 +16,7 @@ use serde_json::json;
 use sqlx::SqlitePool;
 use tokio_util::sync::CancellationToken;
 
+use super::shipping;
 use crate::demo::shop::{consumer_problem, database_problem, inbox_problem, message_problem};
 use crate::exit::Problem;
 
@@ -147,12 +148,14 @@ impl Shop {
                 .map(|(k, v)| (k.to_owned(), v))
                 .collect(),
         };
-        let mut messages = vec![Message::json("orders.placed", &order)?];
+        let mut messages =
+            vec![Message::json("orders", &order)?.header(TYPE_HEADER, "order.placed")];
         if !is_faulty && order_id.is_multiple_of(2) {
             let card = json!({ "brand": "visa", "number": "4242424242424242" });
             let payment =
                 json!({ "order_id": order_id, "total_cents": order.total_cents, "card": card });
-            messages.push(Message::json("payments.captured", &payment)?);
+            messages
+                .push(Message::json("payments", &payment)?.header(TYPE_HEADER, "payment.captured"));
         }
         let complete = |message: Message| {
             let message = message.key(format!("order-{order_id}"));
@@ -173,14 +176,12 @@ impl Shop {
             .workers(1)
             .batch(256);
         let consumer = consumer.on("*", move |record, mut tx| {
-            let is_down = name == "shipping" && self.carrier_is_down.load(Ordering::Relaxed);
+            let is_down = self.carrier_is_down.load(Ordering::Relaxed);
             async move {
                 let order: Order = record.json()?;
                 let id = order.order_id;
-                if is_down && id < FIRST_ORDER + UNSHIPPED {
-                    let text =
-                        format!("the carrier's API returned HTTP 503 for the label of order {id}");
-                    return Err(HandlerError::permanent(text));
+                if name == "shipping" {
+                    shipping::handle(id, is_down && id < FIRST_ORDER + UNSHIPPED)?;
                 }
                 let insert = sqlx::query("insert into handled values (?, ?)");
                 let insert = insert.bind(id.cast_signed()).bind(order.total_cents);
