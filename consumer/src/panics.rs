@@ -37,3 +37,20 @@ fn add_hook() {
         earlier(panic);
     }));
 }
+
+#[cfg(test)]
+mod tests {
+    use commitsend_lite::internal::trace;
+
+    use super::*;
+
+    #[test]
+    fn trace_starts_at_the_panic_or_the_question_mark() {
+        let place = |line| format!("at {}:{line}:", file!());
+        let (panicked, line) = (catch::<()>(|| panic!("a bug")), line!());
+        assert!(trace(&panicked.unwrap_err()).starts_with(&place(line)));
+        let (parse, line) = (|| Ok("x".parse::<u8>()? + 1), line!());
+        let parsed: Result<u8, HandlerError> = parse();
+        assert!(trace(&parsed.unwrap_err()).starts_with(&place(line)));
+    }
+}

@@ -1,5 +1,8 @@
 //! What every driver must pass. The crates in `drivers/` include it for the other versions.
 
+#[path = "frameworks.rs"]
+pub mod frameworks;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -28,7 +31,8 @@ pub async fn run<D: Database>(open: impl Fn() -> D) -> Outcome {
     timers_dedup_keys_and_inbox(&database).await?;
     drains_within_a_transaction(&database).await?;
     drains_what_is_committed(&database, open()).await?;
-    consumes(&database, open()).await
+    consumes(&database, open()).await?;
+    frameworks::run(database).await
 }
 
 async fn text(tx: &mut impl Driver, value: &str, rest: &str) -> Outcome<String> {
@@ -69,6 +73,8 @@ fn handlers<Tx: Driver + 'static>() -> Handlers<Tx> {
 
 async fn installs_without_changing_the_session(database: &impl Database) -> Outcome {
     let mut tx = database.begin().await?;
+    let newer = commitsend::migrate_at_least(&mut tx, 1_000).await;
+    assert!(matches!(newer, Err(OutboxError::Setup { .. })), "{newer:?}");
     let missing = Outbox::default().enqueue(&mut tx, event("a", 1)).await;
     assert!(
         matches!(missing, Err(OutboxError::Setup { .. })),
@@ -87,7 +93,7 @@ async fn installs_without_changing_the_session(database: &impl Database) -> Outc
         }
     };
     let before = text(&mut tx, session, "").await?;
-    commitsend::migrate(&mut tx).await?;
+    commitsend::migrate_at_least(&mut tx, 6).await?;
     commitsend::migrate(&mut tx).await?;
     assert_eq!(text(&mut tx, session, "").await?, before);
     tx.execute("create table invoice (id bigint)").await?;

@@ -1,17 +1,24 @@
 //! The drivers whose versions the workspace has.
 
+use std::sync::Arc;
+
+use commitsend::sqlx_mysql::MySqlInbox;
+use commitsend::sqlx_postgres::PostgresInbox;
 use commitsend::{Connections, Message, blocking};
 use diesel::Connection;
 use outbox_test_servers::mysql::{Flavor, start};
 use sqlx::{Executor, MySqlPool, PgPool};
 
+use crate::driver_suite::frameworks::handler_isolation_can_be_set;
 use crate::driver_suite::run;
 use crate::support::{Database, Outcome};
 
 #[tokio::test]
 async fn sqlx_on_postgres_passes_the_suite() -> Outcome {
     let database = Database::empty()?;
-    run(|| PgPool::connect_lazy(&database.url).expect("a URL")).await
+    let open = || PgPool::connect_lazy(&database.url).expect("a URL");
+    run(open).await?;
+    handler_isolation_can_be_set(Arc::new(open()), || PostgresInbox::new(open())).await
 }
 
 #[tokio::test]
@@ -20,7 +27,9 @@ async fn sqlx_on_mariadb_passes_the_suite() -> Outcome {
     let root = MySqlPool::connect(server.url()).await?;
     root.execute("create database shop").await?;
     let url = format!("{}/shop", server.url());
-    run(|| MySqlPool::connect_lazy(&url).expect("a URL")).await
+    let open = || MySqlPool::connect_lazy(&url).expect("a URL");
+    run(open).await?;
+    handler_isolation_can_be_set(Arc::new(open()), || MySqlInbox::new(open())).await
 }
 
 #[tokio::test]

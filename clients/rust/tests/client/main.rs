@@ -18,13 +18,6 @@ mod with_mysql;
 mod with_sqlx;
 mod with_tokio_postgres;
 
-/// The code of `docs/quickstart/rust.md`. `clients/conformance/test_rust.py` compares and runs it.
-#[expect(dead_code, reason = "only compiled here")]
-mod quickstart {
-    mod consumer;
-    mod producer;
-}
-
 /// Runs in its own thread, so that both synchronous and asynchronous tests can call it.
 fn migrate(url: &str) -> support::Outcome {
     let options = PostgresOptions {

@@ -72,7 +72,7 @@ fn handlers() -> Handlers<Tx> {
 
 async fn open(database: &Database) -> Outcome<PgPool> {
     let pool = PgPool::connect(&database.url).await?;
-    commitsend::migrate(pool.acquire().await?).await?;
+    commitsend::migrate_at_least(pool.acquire().await?, 30).await?;
     let invoice = sqlx::query("create table invoice (id bigint primary key check (id = 42))");
     invoice.execute(&pool).await?;
     Ok(pool)

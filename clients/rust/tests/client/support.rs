@@ -83,7 +83,7 @@ pub fn invalid() -> Message {
 pub fn samples() -> Outcome<Vec<Message>> {
     let time = DateTime::from_timestamp_micros(4_000_000_000_123_456).ok_or("out of range")?;
     Ok(vec![
-        Message::json("orders.placed", &serde_json::json!({"id": 42}))?.key(42),
+        Message::json("orders", &serde_json::json!({"id": 42}))?.key(42),
         Message::bytes("raw", vec![0, 255, b'\\'])
             .key("NULL")
             .content_type("image/png")
