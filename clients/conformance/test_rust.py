@@ -10,6 +10,7 @@ import tomllib
 
 import pytest
 
+from shop import check_shop, copy_example
 from support import CLIENTS, DOWNLOADS, ROOT, run, unique
 from test_packages import dist, orders, owner_url, repository  # noqa: F401
 
@@ -108,8 +109,6 @@ def test_kafka_feature_alone_has_the_protocol_features_that_it_needs():
 
 
 def test_code_in_the_docs_is_what_cargo_test_compiles():
-    programs = [(TESTS / f"quickstart/{name}.rs").read_text() for name in ("producer", "consumer")]
-    assert blocks(QUICKSTART)[:2] == programs
     compiled = (TESTS / "manual.rs").read_text()
     compiled += (CLIENTS / "rust/drivers/sqlx07/src/driver.rs").read_text()
     assert blocks("clients/rust.md")
@@ -134,17 +133,12 @@ def shell(repository):  # noqa: F811
     return lambda line, cwd: run("bash", "-ec", line, cwd=cwd, **variables)
 
 
-def new_service(shell, directory):
-    """A crate with the quickstart's code and dependencies, at the workspace's locked versions."""
-    shell("cargo new --lib --vcs none service", directory)
-    service = directory / "service"
-    (service / "src/bin").mkdir()
-    produce, billing, kafka = blocks(QUICKSTART)
-    moved = re.sub(r".*without_broker.*\n", kafka, billing)
-    for name, code in {"produce": produce, "billing": billing, "moved": moved}.items():
-        (service / f"src/bin/{name}.rs").write_text(code)
+def new_service(directory):
+    """The example without our crate, at the workspace's locked versions."""
+    service = copy_example("rust", directory)
+    manifest = service / "Cargo.toml"
+    manifest.write_text(re.sub(r"(?m)^(commitsend|kafka) = .*\n", "", manifest.read_text()))
     shutil.copy(ROOT / "Cargo.lock", service)
-    shell(command(QUICKSTART, "cargo add serde_json"), service)
     return service
 
 
@@ -160,29 +154,14 @@ def check_binary(binary):
 
 
 @pytest.fixture
-def quickstart(request, spawn, tmp_path):
-    """Runs the quickstart with the programs in a directory. Takes the topic after the build."""
+def quickstart(request, owner_url):  # noqa: F811
+    """Runs a built example without a broker, and then on Kafka. Takes the topic after the build."""
 
-    def start(programs):
-        url, topic = request.getfixturevalue("owner_url"), request.getfixturevalue("orders")
-        variables = {"DATABASE_URL": url, "BROKER_URL": topic.url}
-        path = f"{programs}:{os.environ['PATH']}"
-        run("bash", "-c", command(QUICKSTART, "outbox init"), cwd=tmp_path, PATH=path, **variables)
-
-        def deliver(program):
-            listen = {"OUTBOX_RELAY_LISTEN": "127.0.0.1:0"}
-            relay = spawn(programs / "outbox", "relay", **listen, **variables)
-            run(programs / "produce", **variables)
-            consumer = spawn(programs / program, **variables)
-            consumer.until(lambda: "order 42" in consumer.output(), "the consumer applies it")
-            # The fixture `orders` ends before `spawn`, and the next quickstart takes the topic.
-            consumer.stop()
-            relay.stop()
-
-        deliver("billing")
-        settings = tmp_path / "outbox.toml"
-        settings.write_text(settings.read_text().replace("inbox:billing", topic.url))
-        deliver("moved")
+    def start(service, binary):
+        check_binary(binary)
+        check_shop(service, owner_url, binary)
+        topic = request.getfixturevalue("orders")
+        check_shop(service, owner_url, binary, BROKER_URL=topic.url)
         assert topic.unacknowledged(unique("nobody")), "the second message went through Kafka"
 
     return start
@@ -206,19 +185,18 @@ def test_newest_diesel_and_tokio_postgres_pass_the_tests(shell, tmp_path):
 
 
 def test_quickstart_runs_from_a_git_url(shell, quickstart, tmp_path):
-    service = new_service(shell, tmp_path)
+    service = new_service(tmp_path)
     shell(command(QUICKSTART, "cargo add"), service)
     shell(f"{command(INSTALL, 'cargo install')} --features kafka --debug --root .", tmp_path)
-    shell('cargo build; cp "$CARGO_TARGET_DIR"/debug/{produce,billing} ../bin', service)
+    shell("./service install", service)
     assert "rdkafka" not in shell("cargo tree", service)
     shell(command(QUICKSTART, "cargo add commitsend --features"), service)
-    shell('cargo build --bin moved; cp "$CARGO_TARGET_DIR"/debug/moved ../bin', service)
-    check_binary(tmp_path / "bin/outbox")
-    quickstart(tmp_path / "bin")
+    shell("./service install", service)
+    quickstart(service, tmp_path / "bin/outbox")
 
 
 def test_quickstart_runs_from_packages(packages, shell, quickstart, tmp_path):
-    service = new_service(shell, tmp_path)
+    service = new_service(tmp_path)
     shutil.copytree(packages["outbox-cli"], service / "cli")
     with (service / "Cargo.toml").open("a") as manifest:
         manifest.write('commitsend = { version = "1", features = ["sqlx09-postgres", "kafka"] }\n')
@@ -227,6 +205,6 @@ def test_quickstart_runs_from_packages(packages, shell, quickstart, tmp_path):
             if name != "outbox-cli":
                 manifest.write(f"{name} = {{ path = {json.dumps(str(path))} }}\n")
     shell("cargo build --workspace --features outbox-cli/kafka", service)
-    shell('mkdir bin; cp "$CARGO_TARGET_DIR"/debug/{outbox,produce,billing,moved} bin', tmp_path)
-    check_binary(tmp_path / "bin/outbox")
-    quickstart(tmp_path / "bin")
+    shell('mkdir bin; cp "$CARGO_TARGET_DIR"/debug/outbox bin', tmp_path)
+    shell('mkdir build; cp "$CARGO_TARGET_DIR"/debug/shop build', service)
+    quickstart(service, tmp_path / "bin/outbox")

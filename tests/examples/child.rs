@@ -4,70 +4,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
-use tokio::io::{AsyncBufReadExt, BufReader};
-use tokio::process::{Child, Command};
+use tokio::process::Command;
 use tokio::time::timeout;
 
-/// How long a process may take to report that it is ready, or to end.
+/// How long a process may take to end.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// How long a package manager may take: it downloads.
 const INSTALL_PATIENCE: Duration = Duration::from_secs(600);
-
-/// A Rust example that runs.
-pub struct Example {
-    child: Child,
-    name: &'static str,
-}
-
-impl Example {
-    /// Starts the example with these variables; its log goes to the test's output.
-    pub async fn start(name: &'static str, variables: &[(&str, &str)]) -> Self {
-        let child = Command::new(outbox_tests::example(name))
-            .envs(variables.iter().copied())
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .kill_on_drop(true)
-            .spawn()
-            .unwrap_or_else(|error| panic!("cannot start the example {name}: {error}"));
-        Self { child, name }
-    }
-
-    /// The rest of the first line of its output that begins with `start`.
-    pub async fn line(&mut self, start: &str) -> String {
-        let stdout = self.child.stdout.take().expect("asked for once");
-        let mut lines = BufReader::new(stdout).lines();
-        let reading = async {
-            while let Some(line) = lines.next_line().await.expect("readable") {
-                if let Some(rest) = line.strip_prefix(start) {
-                    return rest.to_owned();
-                }
-            }
-            panic!(
-                "{} ended without a line that begins with {start:?}",
-                self.name
-            );
-        };
-        timeout(PATIENCE, reading).await.expect("it says so soon")
-    }
-
-    /// `kill -9`.
-    pub async fn kill9(mut self) {
-        self.child.kill().await.expect("killed");
-    }
-
-    /// Sends SIGTERM, and checks that it exits successfully.
-    pub async fn stop(mut self) {
-        let id = self.child.id().expect("it runs").cast_signed();
-        let id = rustix::process::Pid::from_raw(id).expect("a process id");
-        rustix::process::kill_process(id, rustix::process::Signal::TERM).expect("signalled");
-        let ended = timeout(PATIENCE, self.child.wait())
-            .await
-            .expect("it ends soon");
-        let status = ended.expect("waited for");
-        assert!(status.success(), "{} ended with {status}", self.name);
-    }
-}
 
 /// `target/debug`: this test's binary is in its folder `deps`.
 fn profile_dir() -> PathBuf {

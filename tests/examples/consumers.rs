@@ -1,4 +1,4 @@
-//! The consumers in other languages apply each record once, despite kills and duplicates.
+//! The consumer without a package applies each record once, despite kills and duplicates.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -12,12 +12,12 @@ use outbox_tests::condition::until;
 use outbox_tests::postgres::TestDb;
 use rustix::process::{Pid, Signal, kill_process};
 use sqlx::{AssertSqlSafe, Row};
-use tokio::process::{Child, Command};
+use tokio::process::Child;
 use tokio::time::timeout;
 use uuid::Uuid;
 
 use crate::child::sources;
-use crate::languages::{go, java, node, python};
+use crate::languages::python;
 
 const ORDERS: i64 = 200;
 
@@ -26,37 +26,7 @@ const PATIENCE: Duration = Duration::from_secs(120);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn python_applies_each_order_once() {
-    applied_once("python", python("consume.py").await, |url| url).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn node_applies_each_order_once() {
-    applied_once("node", node("consume.mjs").await, |url| url).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn go_applies_each_order_once() {
-    applied_once("go", go().await, |url| url).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn java_applies_each_order_once() {
-    // Its driver takes the login as parameters.
-    let jdbc = |url: String| {
-        let (login, server) = url
-            .split_once("://")
-            .expect("a URL")
-            .1
-            .split_once('@')
-            .expect("a login");
-        let (user, password) = login.split_once(':').unwrap_or((login, ""));
-        let and = if server.contains('?') { '&' } else { '?' };
-        format!("jdbc:postgresql://{server}{and}user={user}&password={password}")
-    };
-    applied_once("java", java().await, jdbc).await;
-}
-
-async fn applied_once(language: &str, mut consumer: Command, url: impl FnOnce(String) -> String) {
+    let mut consumer = python("consume.py").await;
     let (db, folder) = (TestDb::new().await, tempfile::tempdir().expect("a folder"));
     let options = PostgresOptions {
         url: db.url().to_owned(),
@@ -68,12 +38,12 @@ async fn applied_once(language: &str, mut consumer: Command, url: impl FnOnce(St
     let broker = Broker::start(BrokerOptions::new(log, ([127, 0, 0, 1], 0).into())).await;
     let broker = broker.expect("the broker starts");
     fill(&format!("log://{}", broker.local_addr())).await;
-    let role = format!("billing_{language}_{}", Uuid::now_v7().simple());
+    let role = format!("billing_{}", Uuid::now_v7().simple());
     let rights = std::fs::read_to_string(sources().join("consumer.sql")).expect("the file");
     let rights = sqlx::raw_sql(AssertSqlSafe(rights.replace("billing", &role)));
     rights.execute(db.pool()).await.expect("granted");
     consumer
-        .env("DATABASE_URL", url(db.url_as(&role)))
+        .env("DATABASE_URL", db.url_as(&role))
         .env("BROKER", broker.local_addr().to_string())
         .stdin(Stdio::null())
         .kill_on_drop(true);
@@ -158,7 +128,5 @@ async fn end(mut consumer: Child) {
     let ended = timeout(PATIENCE, consumer.wait())
         .await
         .expect("it ends soon");
-    // A JVM that shuts down cleanly after SIGTERM exits with 128 + 15.
-    let code = ended.expect("waited for").code();
-    assert!(matches!(code, Some(0 | 143)), "it ended with {code:?}");
+    assert_eq!(ended.expect("waited for").code(), Some(0));
 }

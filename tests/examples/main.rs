@@ -1,9 +1,8 @@
-//! The examples, run as their readers would run them: as processes, over HTTP and SQL.
+//! The programs of `examples/python`, which use SQL without a client package.
 
 mod child;
 mod consumers;
+mod enqueue;
 mod http;
 mod languages;
-mod order_flow;
-mod other_languages;
 mod prepared;

@@ -23,22 +23,14 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use crate::http::request;
-use crate::languages::{node, python};
+use crate::languages::python;
 
 const PATIENCE: Duration = Duration::from_secs(60);
 const TOKEN: &str = "the-token-of-the-shop";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_python_service_with_its_own_data_sends_what_it_has_committed() {
-    sent_as_committed(python("prepare.py").await).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_service_with_its_own_data_sends_what_it_has_committed() {
-    sent_as_committed(node("prepare.mjs").await).await;
-}
-
-async fn sent_as_committed(mut command: Command) {
+    let mut command = python("prepare.py").await;
     let (db, folder) = (TestDb::new().await, tempfile::tempdir().expect("a folder"));
     let [service, relay] = [(); 2].map(|()| local(free_port().expect("a port")));
     let stop = CancellationToken::new();

@@ -94,7 +94,7 @@ pub fn build(source: &Path) -> Result<Option<Vec<Library>>> {
 
     // With an example, Cargo enables the features of dev-dependencies, and reuses clippy's work.
     let mut command = cargo(["doc", "--workspace", "--no-deps", "--keep-going", "--lib"]);
-    command.args(["--example=order-service", BROKERS, DOCKER]);
+    command.args(["--example=append_rate", BROKERS, DOCKER]);
     crate::release::build_in(with_clippy(&mut command), source, &target);
     command
         .env("RUSTDOC", rustdoc())
