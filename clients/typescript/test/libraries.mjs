@@ -86,6 +86,8 @@ export const open = {
     const db = postgres(url, { ...options, debug: (_, text) => hook(text) });
     return entry(withPostgres, db, {
       hidesPool: true,
+      // Version 3 neither sends nor rejects the statements that wait behind its own ROLLBACK.
+      dropsLateStatements: !("stats" in db),
       transaction: (work) => db.begin(work),
       run: (tx, text) => tx.unsafe(text),
       close: () => db.end({ timeout: 0 }),

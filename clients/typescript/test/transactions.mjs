@@ -13,7 +13,9 @@ async function expectNoMessage(work) {
   assert.deepEqual(await enqueuedSince(pool, mark), []);
 }
 
-for (const [name, { module, database, transaction, run }] of Object.entries(libraries)) {
+for (const [name, { module, database, transaction, run, dropsLateStatements }] of Object.entries(
+  libraries,
+)) {
   const { enqueue, enqueueMany } = module;
 
   describe(`transactions with ${name}`, () => {
@@ -34,7 +36,9 @@ for (const [name, { module, database, transaction, run }] of Object.entries(libr
             return Promise.all([...tasks, Promise.reject(new Error("a check failed"))]);
           });
           await assert.rejects(failing, /a check failed/);
-          assert.equal((await siblings)[1].status, "rejected");
+          if (dropsLateStatements && begin === transaction)
+            await begin((tx) => run(tx, "select 1"));
+          else assert.equal((await siblings)[1].status, "rejected");
         }));
 
       it(`${owner} helper's handle enqueues nothing after the callback`, async () => {

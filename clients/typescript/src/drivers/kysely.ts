@@ -1,8 +1,8 @@
 /** Kysely on PostgreSQL or MySQL. It is never loaded here, because it may be an ES module. */
-import type { CompiledQuery, Kysely, KyselyPlugin, Transaction } from "kysely";
+import type { CompiledQuery, DatabaseConnection, Kysely, KyselyPlugin, Transaction } from "kysely";
 import { numbered, plain, type Statement, type TransactionOptions } from "../database";
 import type { OwnDriver } from "../driver";
-import { guardBySavepoint } from "../guard";
+import { guardBySavepoint, OutsideError } from "../guard";
 import { endedError } from "../lease";
 import { rowsOf, withoutAutocommit } from "../mysql";
 
@@ -19,16 +19,8 @@ export const driver: OwnDriver<Db> = {
   query,
   inTransaction: (db) => (db.isTransaction && !ended.has(db) ? "ask" : "no"),
   outlivesTransaction: () => true,
-  // No other statement of the transaction runs while this has its connection.
   guardedQuery: (db, statement) =>
-    db
-      .getExecutor()
-      .provideConnection((connection) =>
-        guardBySavepoint(
-          async (each) => rowsOf((await connection.executeQuery(compile(db, each))).rows),
-          statement,
-        ),
-      ),
+    db.getExecutor().provideConnection((connection) => guard(db, connection, statement)),
   session(db, work) {
     const on = (one: Db): Promise<void> => work((text) => query(one, plain(text)));
     return db.isTransaction ? on(db) : db.connection().execute(on);
@@ -70,6 +62,32 @@ function compile(db: Db, statement: Statement): CompiledQuery {
 /** A plugin may rename columns, or parse their text. */
 async function query(db: Db, statement: Statement): Promise<unknown[]> {
   return rowsOf((await db.withoutPlugins().executeQuery(compile(db, statement))).rows);
+}
+
+/**
+ * The transaction's other statements wait for the connection. In older versions its ROLLBACK does
+ * not, so this watches for one between the check and the write, which would then commit by itself.
+ */
+async function guard(
+  db: Db,
+  connection: DatabaseConnection,
+  statement: Statement,
+): Promise<unknown[]> {
+  const original = Reflect.get(connection, "executeQuery");
+  const execute = original.bind(connection);
+  let hasEnded = false;
+  connection.executeQuery = (...parameters) => {
+    hasEnded = true;
+    return execute(...parameters);
+  };
+  try {
+    return await guardBySavepoint(async (each) => {
+      if (hasEnded) throw new OutsideError();
+      return rowsOf((await execute(compile(db, each))).rows);
+    }, statement);
+  } finally {
+    connection.executeQuery = original;
+  }
 }
 
 async function transaction<T>(
