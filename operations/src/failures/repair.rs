@@ -196,6 +196,10 @@ impl Plan {
             }
             Site::Consumer(..) if total == 0 => {}
             Site::Consumer(inbox, name) => {
+                if self.verb == Verb::Discard && !self.dead.is_empty() {
+                    // No letter has this id. A login that may delete none fails before the audit.
+                    inbox.remove_dead_letter(0).await?;
+                }
                 let audited = audit.and_then(|admin| tally.audited(admin, None));
                 let audit = audited.as_deref().or(audit);
                 record(audit, self.verb.as_str(), name, total).await?;
@@ -254,6 +258,12 @@ impl Plan {
             (Verb::Discard, None) => inbox.discard_queued(name, &ids).await?.len(),
             (Verb::Discard, Some(letter)) => return delete(inbox, &[letter]).await,
             (Verb::Retry, Some(letter)) => {
+                // The operator role may queue a letter, but not read its payload.
+                if !ids.is_empty()
+                    && inbox.redrive(letter, None, false).await? == QueuedLetter::Queued
+                {
+                    return Ok(1);
+                }
                 match redrive(inbox, self.broker.as_deref(), &[letter], None, result).await {
                     // Another operator was faster.
                     Err(Error::UnknownLetter(_)) => 0,

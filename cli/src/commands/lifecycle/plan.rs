@@ -232,6 +232,7 @@ async fn broker(
     routes.dedup();
     if let [route] = &routes[..]
         && let [only] = route[..]
+        && scope.fed_by(&only.name).is_none()
         && (scope.destinations.iter()).any(|d| d.name == only.name && d.broker == only.broker)
     {
         let opened = configured::publisher(settings, &only.name).await;
@@ -239,8 +240,8 @@ async fn broker(
     }
     let text = format!(
         "retry the dead messages of consumer {consumer:?}: it reads no queue in its inbox, or this \
-         login lacks the operator role. Nothing was changed. Hint: pass the broker that it reads: \
-         `outbox dead redrive --consumer={} --broker URL`",
+         login lacks the operator role. Nothing was changed. Hint: grant that role, or pass its \
+         broker: `outbox dead redrive --consumer={} --broker URL`",
         line(&shell_word(consumer))
     );
     Err(Problem::new(Exit::Usage, text))

@@ -201,3 +201,22 @@ async fn listings_name_the_session_that_blocks_them() {
         assert!(text.contains(&pid.to_string()), "{command}: {text}");
     }
 }
+
+#[tokio::test]
+async fn the_operator_role_is_enough_to_retry_a_dead_message() {
+    let shop = Shop::new(None, None, &["a"]).await;
+    shop.store.fail(1, DEAD).await;
+    let login = format!("ops_{}", uuid::Uuid::now_v7().simple());
+    shop.store
+        .run(&format!(
+            "create role {login} login in role outbox_operator"
+        ))
+        .await;
+    let url = shop
+        .store
+        .url()
+        .replacen("postgres@", &format!("{login}@"), 1);
+    shop.json(&format!("retry billing --all --yes --store {url}"), 0);
+    assert_eq!(shop.store.fetch().await, ["1"]);
+    assert_eq!(shop.json("audit", 0)["decisions"][0]["login"], login);
+}
