@@ -2,5 +2,6 @@
 
 mod cases;
 mod mysql;
+mod operator;
 mod postgres;
 mod stand;

@@ -157,7 +157,17 @@ const DECISIONS: &[(&str, &str, Option<&str>)] = &[
         "select outbox.forget_unrouted('u')",
         Some("forget_unrouted u"),
     ),
-    // An inbox may have no audit log beside it, so the caller notes a redrive, with audit_letters.
+    // An inbox may have no audit log beside it, so the caller notes a repair, with audit_letters.
+    (
+        "execute inbox_discard",
+        "select outbox.inbox_discard('c', '{}')",
+        None,
+    ),
+    (
+        "execute inbox_erase_traces",
+        "select outbox.inbox_erase_traces()",
+        None,
+    ),
     (
         "execute inbox_redrive",
         "select outbox.inbox_redrive('{1}')",
@@ -166,6 +176,21 @@ const DECISIONS: &[(&str, &str, Option<&str>)] = &[
     (
         "execute inbox_release",
         "select outbox.inbox_release('c', '{}')",
+        None,
+    ),
+    (
+        "execute inbox_rerun",
+        "select outbox.inbox_rerun('c', repeat('0', 96), '{1}', '{k}', '{p}', '{e}')",
+        None,
+    ),
+    (
+        "execute inbox_retry_now",
+        "select outbox.inbox_retry_now('c', '{}')",
+        None,
+    ),
+    (
+        "execute inbox_set_paused",
+        "select outbox.inbox_set_paused('c', true)",
         None,
     ),
     (
@@ -281,11 +306,14 @@ const DECISIONS: &[(&str, &str, Option<&str>)] = &[
 ];
 
 /// Calls that only read. Their functions are volatile to take a new snapshot for each statement.
-const READS: [&str; 9] = [
+const READS: [&str; 12] = [
     "captures()",
     "default_rows()",
     "heartbeats()",
+    "inbox_consumers()",
     "inbox_failures()",
+    "inbox_landmark('c', null, null)",
+    "inbox_messages('c', 'failing', null, 0, 1)",
     "inbox_queues()",
     "led_by('d')",
     "missing_partitions()",
@@ -324,6 +352,7 @@ async fn every_operator_write_that_affects_messages_is_audited() {
              delete from outbox.lease where destination = 'new';
              insert into outbox.request (destination, action, seqs) values ('d', 'resend', '{1}');
              insert into outbox.unrouted (topic, count, first, last) values ('u', 1, 9, 9);
+             select outbox.inbox_heartbeat('c', '', 'start', 0);
              select outbox.set_timer('n', 't', '1', now()), outbox.enqueue_once('held', '1 hour', 't', '1');
              insert into outbox.delivery (destination, seq, topic, state) values ('left', 8, 't', 'dead')",
         )

@@ -6,7 +6,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use chrono::{DateTime, TimeDelta, Utc};
 use outbox_core::{
-    ConsumerReport, DeadLetterFilter, Inbox, InboxAdmin, InboxAdminError, Record, TopicPartition,
+    ConsumerReport, DeadLetterFilter, Inbox, InboxAdmin, InboxAdminError, InboxQuery, MessageState,
+    Record, TopicPartition,
 };
 use uuid::Uuid;
 
@@ -41,6 +42,7 @@ macro_rules! inbox_admin_conformance {
                 applied_messages_are_paged_by_id_for_each_consumer,
                 prune_deletes_old_ids_with_their_dead_letters_and_is_recorded,
                 failures_count_the_dead_letters_that_were_not_applied,
+                messages_are_dead_until_they_are_applied,
                 standings_list_the_largest_lag_first,
                 an_inbox_without_tables_is_missing,
                 a_closed_connection_is_an_outage,
@@ -116,6 +118,31 @@ async fn errors(admin: &dyn InboxAdmin) -> [InboxAdminError; 8] {
         admin.reaches_back("a", now).await.map(drop),
     ]
     .map(|result| result.expect_err("the inbox is unusable"))
+}
+
+/// An inbox shows these two states even without a queue.
+pub async fn messages_are_dead_until_they_are_applied(fixture: &impl InboxFixture) {
+    let inbox = migrated(fixture).await;
+    for (consumer, n) in [("billing", 1), ("billing", 2), ("billing", 3), ("stock", 4)] {
+        dead_letter(inbox, consumer, n).await;
+    }
+    apply(inbox, "billing", &[2]).await;
+    let all = inbox.overview().await.expect("overview");
+    assert_eq!(all.iter().map(|one| one.dead).collect::<Vec<_>>(), [2, 1]);
+    let ids = [1, 2, 4].map(id);
+    let read = async |query| inbox.messages("billing", query).await.expect("messages");
+    assert_eq!(read(InboxQuery::Failing { limit: 9 }).await.len(), 2);
+    let mut found = read(InboxQuery::Ids(&ids)).await;
+    found.sort_by_key(|one| one.id);
+    let states: Vec<_> = found.iter().map(|one| one.state).collect();
+    assert_eq!(states, [MessageState::Dead, MessageState::Done]);
+    assert_eq!(found[0].event_type.as_deref(), Some("orders"));
+    assert!(found[0].retry_may_reorder());
+    let after = found[0].letter.expect("a letter");
+    assert_eq!(
+        read(InboxQuery::Dead { after, limit: 1 }).await[0].id,
+        Some(id(3))
+    );
 }
 
 /// Each consumer is counted alone, and one without dead letters is not listed.
