@@ -133,7 +133,7 @@ def check_shop(example: Path, url: str, binary: Path | None = None, **variables:
 
         assert rows(url, invoices) == [(1200,)]
         assert [uuid.UUID(key) for key in keys] == [uuid.UUID(keys[0])] * 2
-        messages = "select topic, m.key, headers from outbox.message m order by seq desc"
+        messages = "select topic, m.key, headers from outbox.message m order by created_at desc"
         topic, key, headers = rows(url, messages)[0]
         assert topic in ("orders", b"orders") and int(key) == order
         assert "order.placed" in str(headers)
