@@ -8,8 +8,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use outbox_broker_kit::deadline;
 use outbox_core::{
-    Answer, AppendError, AppendRecord, Appended, Batch, Broker, Capabilities, CheckError, Fence,
-    InboxAppender, KeyRef, Outcome, QUEUE_ERROR, Stopped, Targets,
+    Answer, AppendError, AppendRecord, Appended, Attempt, Batch, Broker, Capabilities, CheckError,
+    Fence, InboxAppender, KeyRef, Outcome, QUEUE_ERROR, Response, Stopped, Targets,
 };
 use tokio::time::{Instant, sleep};
 
@@ -116,6 +116,38 @@ impl InboxBroker {
         result
     }
 
+    /// What a full queue does not take stays untried. The relay then backs off, keeps its cursor,
+    /// and reports no outage.
+    async fn append_batch(&self, batch: &Batch) -> Response {
+        let mut retry_after = None;
+        let until = Instant::now() + batch.patience.min(TIMEOUT);
+        let (mut outcomes, mut keys, mut stopped) = (Vec::new(), HashSet::new(), None);
+        while outcomes.len() < batch.messages.len() {
+            let part = self.part(batch, outcomes.len(), &mut keys);
+            let appended = match part.records.is_empty() {
+                true => Ok(()),
+                false => self.append_by(&batch.fence, &part.records, until).await,
+            };
+            let has_passed = appended.is_ok();
+            match appended {
+                Ok(()) => outcomes.extend(part.outcomes),
+                Err(PartError::Full) => self.log_full(),
+                // A lock is no message's fault, and without a delay the relay would suspect one.
+                Err(PartError::Busy(text)) => {
+                    (stopped, retry_after) = (Some(Stopped::Outage(text)), Some(POLL_MIN));
+                }
+                Err(PartError::Stopped(why)) => stopped = Some(why),
+            }
+            if !has_passed || Instant::now() >= until {
+                break;
+            }
+        }
+        outcomes.resize(batch.messages.len(), Outcome::Untried);
+        let mut response = Response::from(Answer { outcomes, stopped });
+        response.retry_after = retry_after;
+        response
+    }
+
     /// Converts the messages from `first` on. `stopped` has the keys of messages that failed.
     fn part(&self, batch: &Batch, first: usize, stopped: &mut HashSet<KeyRef>) -> Part {
         let (mut part, mut bytes) = (Part::default(), 0);
@@ -204,30 +236,11 @@ impl Broker for InboxBroker {
         checked.map_err(|error| CheckError::Unavailable(self.explained(&error)))
     }
 
-    /// What a full queue does not take stays untried. The relay then backs off, keeps its cursor,
-    /// and reports no outage.
     async fn publish(&self, batch: &Batch) -> Answer {
-        let until = Instant::now() + batch.patience.min(TIMEOUT);
-        let (mut outcomes, mut keys, mut stopped) = (Vec::new(), HashSet::new(), None);
-        while outcomes.len() < batch.messages.len() {
-            let part = self.part(batch, outcomes.len(), &mut keys);
-            let appended = match part.records.is_empty() {
-                true => Ok(()),
-                false => self.append_by(&batch.fence, &part.records, until).await,
-            };
-            let has_passed = appended.is_ok();
-            match appended {
-                Ok(()) => outcomes.extend(part.outcomes),
-                Err(PartError::Full) => self.log_full(),
-                // A lock is no message's fault, but one that lasts must be reported.
-                Err(PartError::Busy(text)) => stopped = Some(Stopped::Outage(text)),
-                Err(PartError::Stopped(why)) => stopped = Some(why),
-            }
-            if !has_passed || Instant::now() >= until {
-                break;
-            }
-        }
-        outcomes.resize(batch.messages.len(), Outcome::Untried);
-        Answer { outcomes, stopped }
+        self.append_batch(batch).await.answer
+    }
+
+    async fn deliver(&self, batch: &Batch, _: Attempt) -> Response {
+        self.append_batch(batch).await
     }
 }

@@ -37,7 +37,7 @@ impl Queue {
 
     pub async fn check(&self) -> Result<(), AppendError> {
         let check = async { self.port().await?.check_queue(&self.consumer).await };
-        self.within(TIMEOUT, check).await
+        self.within(TIMEOUT, AppendError::Unavailable, check).await
     }
 
     pub async fn append(
@@ -52,7 +52,14 @@ impl Queue {
                 .append(&self.consumer, fence, records)
                 .await
         };
-        self.within(limit, append).await
+        // A smaller call may pass where a large one times out. One row waits only for a lock, which
+        // this login may be unable to see, or for a silent server.
+        let late = if records.len() > 1 {
+            AppendError::Unavailable
+        } else {
+            AppendError::Busy
+        };
+        self.within(limit, late, append).await
     }
 
     /// Stores the fence, from which the consumer knows that something feeds it. Tries in the
@@ -79,6 +86,7 @@ impl Queue {
     async fn within<T>(
         &self,
         limit: Duration,
+        late: fn(String) -> AppendError,
         call: impl Future<Output = Result<T, AppendError>>,
     ) -> Result<T, AppendError> {
         let mut call = pin!(timeout(limit, call));
@@ -92,7 +100,7 @@ impl Queue {
                 format!("{blocker}. Hint: {}", blocker.hint),
             )),
             (Ok(result), _) => result,
-            (Err(_), None) => Err(AppendError::Unavailable(format!(
+            (Err(_), None) => Err(late(format!(
                 "no response from the database within {limit:.0?}"
             ))),
         }
