@@ -200,6 +200,20 @@ def test_diagnostics_name_the_session_that_a_migration_waits_for(
         until(lambda: db.sessions(is_waiting), "the migration waits")
         assert repair in operator.run("doctor", code=1)
         assert repair in operator.run("status", code)
+        if table != "timer":
+            assert repair in operator.run("reconcile --since 1h", code=5)
+
+
+def test_login_without_monitoring_privileges_sees_the_lock(db: Db, operator: Operator) -> None:
+    if isinstance(db, MySql):
+        db.execute(f"grant {db.name}_outbox_reader to {db.writer}")
+        mode, words = "write", "cannot identify"
+    else:
+        for objects in ("tables", "sequences", "functions"):
+            db.execute(f"grant all on all {objects} in schema outbox to outbox_writer")
+        mode, words = "", "pg_terminate_backend"
+    with holding(db, f"lock table outbox.message {mode}"):
+        assert words in operator.run(f"status --store {db.consumer_url}", code=5)
 
 
 def test_doctor_names_the_holder_of_a_row_and_not_its_victims(db: Db, operator: Operator) -> None:
@@ -225,7 +239,7 @@ def test_alert_names_the_lock_and_no_broker(db: Db, operator: Operator, table: s
     mode = "write" if isinstance(db, MySql) else ""
     with ThreadPoolExecutor() as pool, holding(db, f"lock table outbox.{table} {mode}") as repair:
         pool.submit(db.enqueue, "orders", record("key", 2))
-        kind = "check:locks" if table == "message" else "outage"
+        kind = "check:locks" if table == "message" else "kind=Outage"
         relay.until(lambda: repair in alerts(kind), "an alert names the session")
     relay.until(lambda: db.count("inbox_deferred") == 3, "the relay continues")
-    assert "broker" not in alerts()
+    assert "broker" not in alerts() and "the broker" not in relay.output()

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use outbox_operations::difference::{self, Difference};
+use outbox_operations::locks::unless_blocked;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -286,13 +287,17 @@ async fn connect_store(settings: &Settings) -> (Result<(), Problem>, Option<Vec<
         }
         Err(problem) => return (Err(problem), None),
     };
-    let differences = difference::find(&*store.admin, &configuration(settings)).await;
-    let checked = match store.store.check().await {
-        Ok(()) => default_destination::check(settings, &*store.admin).await,
-        Err(error) => Err(error.into()),
+    let read = async {
+        let differences = difference::find(&*store.admin, &configuration(settings)).await;
+        let checked = match store.store.check().await {
+            Ok(()) => default_destination::check(settings, &*store.admin).await,
+            Err(error) => Err(error.into()),
+        };
+        (checked, differences.ok())
     };
+    let read = unless_blocked(&*store.admin, read).await;
     store.store.close().await;
-    (checked, differences.ok())
+    read.unwrap_or_else(|blocked| (Err(blocked.into()), None))
 }
 
 fn awaits_creation(settings: &Settings) -> bool {
