@@ -33,6 +33,7 @@ healthy:
   outbox_relay_reconciled_timestamp_seconds{instance="a",destination="d"}: 60x60
   outbox_relay_consumer_unapplied_seconds{instance="a",consumer="c"}: 1199x60
   outbox_relay_consumer_near_exhaustion{instance="a",consumer="c"}: 0x60
+  outbox_relay_consumer_silent_seconds{instance="a",consumer="c"}: 0x60
   outbox_relay_consumer_unavailable_seconds{instance="a",consumer="c"}: 300x60
   outbox_relay_check_state{instance="a",check="autovacuum"}: 1x60
   outbox_relay_check_state{instance="a",check="dead_letters"}: 0x60
