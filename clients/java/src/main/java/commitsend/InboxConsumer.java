@@ -50,7 +50,8 @@ public final class InboxConsumer implements AutoCloseable {
    * @throws ConsumerException if an error stopped it
    */
   public void await() throws InterruptedException {
-    state.awaited = true;
+    // The caller may be the thread that starts the application.
+    state.ready = true;
     reader.join();
     if (state.stop.error() != null) {
       throw new ConsumerException(state.settings.inbox().consumer, state.stop.error());

@@ -2,9 +2,13 @@ package commitsend;
 
 import java.time.Instant;
 import java.util.concurrent.Executors;
+import java.util.concurrent.TimeUnit;
 
 /** The parts of a running consumer, and the state that its source reports. */
 final class State {
+  /** An application's start may itself wait for a handler, which this delays but never blocks. */
+  private static final long READY_WAIT_SECONDS = 30;
+
   final Settings settings;
   final boolean hasBroker;
   final StopSignal stop = new StopSignal();
@@ -20,8 +24,11 @@ final class State {
   /** An operator has paused the consumer. */
   volatile boolean paused;
 
-  /** A thread waits for the consumer's end, which may keep the application from becoming ready. */
-  volatile boolean awaited;
+  /** Handlers no longer wait for the application's start. */
+  volatile boolean ready;
+
+  volatile long readyDeadlineNanos =
+      System.nanoTime() + TimeUnit.SECONDS.toNanos(READY_WAIT_SECONDS);
 
   /** The first fetch has returned, or the source knows that it has nothing to read. */
   volatile boolean fetched;
@@ -63,9 +70,17 @@ final class State {
     }
   }
 
-  /** No handler starts during a pause, or while the application is not ready for it. */
+  /** No handler starts during a pause, or before the application has started. */
   synchronized void updateSuspension() {
-    scheduler.suspend(paused || !awaited && !settings.inbox().transactions.isApplicationReady());
+    if (!ready && settings.inbox().transactions.isApplicationReady()) {
+      ready = true;
+    } else if (!ready && System.nanoTime() - readyDeadlineNanos >= 0) {
+      settings.warn(
+          "the application has not started within %d s, so handlers now run before its event listeners may exist. Hint: do not wait for a handler during the start, and create the consumer after slow beans"
+              .formatted(READY_WAIT_SECONDS));
+      ready = true;
+    }
+    scheduler.suspend(paused || !ready);
   }
 
   ConsumerHealth health() {

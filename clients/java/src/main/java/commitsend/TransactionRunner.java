@@ -13,7 +13,7 @@ public interface TransactionRunner {
     return DefaultJson.INSTANCE;
   }
 
-  /** Returns false while consumers must start no handler, as while Spring Boot creates beans. */
+  /** Returns whether the application has started. Handlers wait up to 30 s for that. */
   default boolean isApplicationReady() {
     return true;
   }

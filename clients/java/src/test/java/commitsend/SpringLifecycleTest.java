@@ -78,6 +78,21 @@ class SpringLifecycleTest {
   }
 
   @Test
+  void startThatWaitsForAHandlerContinuesAtTheDeadline() {
+    try (context;
+        var log = new LogLines(name)) {
+      start(
+          () -> {
+            var consumer = builder().start((message, tx) -> {});
+            consumer.state.readyDeadlineNanos = System.nanoTime();
+            source.send("k", "1").join();
+            return consumer;
+          });
+      assertTrue(log.has("the application has not started"));
+    }
+  }
+
+  @Test
   void beanWithPlainJdbcTransactionsWarns() {
     try (context;
         var log = new LogLines(name)) {
