@@ -201,7 +201,7 @@ begin
            '27:728aa6f7bee96789648ecc982f896e613f40c986cb96b1575a436ed83d570a0f595dc9382dcc2668545b1053e444e2f8',
            '28:757d907ed052748ed1638f78f0ffa6e2f4c5eb462317026a926a3ddd651a71e4acdbd3b52d667fcf10f5fc9e7a0043ed',
            '29:91b6d49250da17e98b1b4b291bec02661d28c18165eb0fe064ad87648369a22cd20212d46d321a4380785c583e692218',
-           '30:5404a71aaa4f873573de0db4ab6e3c007c5d780c6cefcdbf33894206e05ff13b79ae5a31409da267bc4b94e273199245',
+           '30:1d198aa57752dc1be22002e374fbbb21b9eee2016c34093b744c88adf092dc9e4b698e54f3fd4fbaf0032bcfadfac7f5',
            '2:304b7fd947b8691b0b26c401efc64c312682f9e9410c874c4d8a6dedb78283b481302cf34bc0d5ef9569378bdd725b6c',
            '3:afe80b9c577ca0945de79d79eaf53ca65dc11fce6de9b2325b75c8d2b5e6784400cc19d314ae6763e927ff79fb8a5064',
            '4:83953d7fbe5d9635f74d9e35f033b57458e72bb18ffc2074a234be483219b6ebb94b375363fa1885296e70111ff67571',
@@ -7808,12 +7808,15 @@ set row_security = off
 set jit = off
 as $$
     with queue (is_small) as (
-        select case when "outbox".inbox_is_clean()
-                    then not exists (select from "outbox".inbox_deferred offset 5000) else false end)
+        select pg_stat_get_live_tuples(t) + pg_stat_get_dead_tuples(t) < 100000
+          from cast('"outbox".inbox_deferred' as regclass) t)
     select f.consumer, sum(f.dead)::bigint, sum(f.deferred)::bigint,
            extract(epoch from now() - min(f.since))::bigint
-      from (select c.consumer collate "C", c.dead, 0, null::timestamptz
-              from "outbox".inbox_consumers() c where c.dead > 0
+      from (select d.consumer collate "C", count(*), 0, null::timestamptz
+              from "outbox".inbox_dead d
+             where not exists (select from "outbox".inbox i
+                                where (i.consumer, i.message_id) = (d.consumer, d.message_id))
+             group by d.consumer
             union all
             select w.consumer, 0, count(*), min(w.created_at)
               from "outbox".inbox_deferred w
@@ -9423,7 +9426,7 @@ insert into "outbox"._additive_migrations (version, description, success, checks
 values (29, 'changes', true, decode('91b6d49250da17e98b1b4b291bec02661d28c18165eb0fe064ad87648369a22cd20212d46d321a4380785c583e692218', 'hex'), 0);
 
 insert into "outbox"._additive_migrations (version, description, success, checksum, execution_time)
-values (30, 'changes', true, decode('5404a71aaa4f873573de0db4ab6e3c007c5d780c6cefcdbf33894206e05ff13b79ae5a31409da267bc4b94e273199245', 'hex'), 0);
+values (30, 'changes', true, decode('1d198aa57752dc1be22002e374fbbb21b9eee2016c34093b744c88adf092dc9e4b698e54f3fd4fbaf0032bcfadfac7f5', 'hex'), 0);
 $outbox_step$),
 (1, $outbox_step$
 -- The outbox is a log; destinations are cursors over it; exceptions are rows.
@@ -23177,12 +23180,15 @@ set row_security = off
 set jit = off
 as $$
     with queue (is_small) as (
-        select case when "outbox".inbox_is_clean()
-                    then not exists (select from "outbox".inbox_deferred offset 5000) else false end)
+        select pg_stat_get_live_tuples(t) + pg_stat_get_dead_tuples(t) < 100000
+          from cast('"outbox".inbox_deferred' as regclass) t)
     select f.consumer, sum(f.dead)::bigint, sum(f.deferred)::bigint,
            extract(epoch from now() - min(f.since))::bigint
-      from (select c.consumer collate "C", c.dead, 0, null::timestamptz
-              from "outbox".inbox_consumers() c where c.dead > 0
+      from (select d.consumer collate "C", count(*), 0, null::timestamptz
+              from "outbox".inbox_dead d
+             where not exists (select from "outbox".inbox i
+                                where (i.consumer, i.message_id) = (d.consumer, d.message_id))
+             group by d.consumer
             union all
             select w.consumer, 0, count(*), min(w.created_at)
               from "outbox".inbox_deferred w
@@ -24009,7 +24015,7 @@ end
 $$;
 
 insert into "outbox"._additive_migrations (version, description, success, checksum, execution_time)
-values (30, 'changes', true, decode('5404a71aaa4f873573de0db4ab6e3c007c5d780c6cefcdbf33894206e05ff13b79ae5a31409da267bc4b94e273199245', 'hex'), 0);
+values (30, 'changes', true, decode('1d198aa57752dc1be22002e374fbbb21b9eee2016c34093b744c88adf092dc9e4b698e54f3fd4fbaf0032bcfadfac7f5', 'hex'), 0);
 $outbox_step$)
     ) s(version, statements)
      where case installed when 0 then s.version = 0 else s.version > installed end order by s.version

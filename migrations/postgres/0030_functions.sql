@@ -2589,12 +2589,15 @@ set row_security = off
 set jit = off
 as $$
     with queue (is_small) as (
-        select case when {schema}.inbox_is_clean()
-                    then not exists (select from {schema}.inbox_deferred offset 5000) else false end)
+        select pg_stat_get_live_tuples(t) + pg_stat_get_dead_tuples(t) < 100000
+          from cast('{schema_in_text}.inbox_deferred' as regclass) t)
     select f.consumer, sum(f.dead)::bigint, sum(f.deferred)::bigint,
            extract(epoch from now() - min(f.since))::bigint
-      from (select c.consumer collate "C", c.dead, 0, null::timestamptz
-              from {schema}.inbox_consumers() c where c.dead > 0
+      from (select d.consumer collate "C", count(*), 0, null::timestamptz
+              from {schema}.inbox_dead d
+             where not exists (select from {schema}.inbox i
+                                where (i.consumer, i.message_id) = (d.consumer, d.message_id))
+             group by d.consumer
             union all
             select w.consumer, 0, count(*), min(w.created_at)
               from {schema}.inbox_deferred w

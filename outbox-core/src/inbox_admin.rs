@@ -84,8 +84,8 @@ pub trait InboxAdmin: Send + Sync {
         Ok(Vec::new())
     }
 
-    /// Returns the consumers that have dead letters or deferred messages, by name. It counts up to
-    /// 10,000 dead letters of each, and the default as many in all.
+    /// Returns the consumers that have dead letters or deferred messages, by name. The default
+    /// counts the first 10,000 dead letters.
     async fn failures(&self) -> Result<Vec<ConsumerFailures>, InboxAdminError> {
         let filter = DeadLetterFilter {
             limit: 10_000,

@@ -148,3 +148,9 @@ pub fn with_oldest(
     times.dedup();
     times
 }
+
+/// Returns whether an exact count of the blocked keys needs a scan, because the figures are missing
+/// or have reached their bound.
+pub fn must_count_blocked_keys(queues: &[ConsumerQueue]) -> bool {
+    queues.is_empty() || queues.iter().any(|queue| queue.blocked_keys >= COUNTED_MAX)
+}

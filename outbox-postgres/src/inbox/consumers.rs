@@ -1,7 +1,7 @@
 //! The status of consumers, which their processes report to the inbox and monitoring reads.
 
 use chrono::{DateTime, Utc};
-use outbox_core::inbox_rows::{complete_standings, with_oldest};
+use outbox_core::inbox_rows::{complete_standings, must_count_blocked_keys, with_oldest};
 use outbox_core::{ConsumerHealth, ConsumerQueue, ConsumerReport, ConsumerStatus, InboxError};
 use outbox_migrations::in_schema;
 use sqlx::AssertSqlSafe;
@@ -34,7 +34,7 @@ const STANDINGS: &str = "select c.consumer, extract(epoch from clock_timestamp()
       order by least(max(c.reported_at), min(c.waits_since)), c.consumer limit 10000";
 
 /// The same processes count as in [`STANDINGS`]. Here and in [`HEALTH`], `$1` turns on a scan of the
-/// queue, for an inbox or a login without its bounded figures.
+/// queue, where its bounded figures do not suffice.
 const ENQUEUE_TIMES: &str = "select c.consumer, c.waits_since
        from (select *, max(reported_at) over (partition by consumer) as latest from {schema}.inbox_consumer) c
       where c.reported_at > c.latest - interval '30 seconds' and c.waits_since is not null
@@ -58,7 +58,7 @@ impl PostgresInbox {
     pub(crate) async fn read_health(&self) -> Result<Vec<ConsumerHealth>, InboxError> {
         let queues = self.read_queues().await?;
         let query = sqlx::query_as(AssertSqlSafe(in_schema(HEALTH, self.schema())));
-        let query = query.bind(queues.is_empty());
+        let query = query.bind(must_count_blocked_keys(&queues));
         let mut tx = self.begin_admin().await?;
         let rows: Vec<(String, i64, i64, Option<i64>, i64)> =
             match query.persistent(false).fetch_all(&mut *tx).await {

@@ -1,6 +1,6 @@
-//! The status of consumers. The queue is scanned only where its bounded figures cannot be read.
+//! The status of consumers. The queue is scanned only where its bounded figures do not suffice.
 
-use outbox_core::inbox_rows::{ConsumerRow, complete_standings, with_oldest};
+use outbox_core::inbox_rows::{complete_standings, must_count_blocked_keys, with_oldest};
 use outbox_core::{
     ConsumerFailures, ConsumerHealth, ConsumerQueue, ConsumerStatus, InboxAdminError,
 };
@@ -9,9 +9,6 @@ use super::{Connections, queue};
 use crate::inbox::MySqlInbox;
 use crate::sql::row::{Columns, get};
 use crate::sql::{Sql, sql};
-
-/// Failures are counted row by row while there are fewer than this.
-const SCANNED_MAX: u64 = 5_000;
 
 impl<P: Connections> MySqlInbox<P> {
     /// A process that has stopped counts for 30 s beside the others.
@@ -73,7 +70,7 @@ impl<P: Connections> MySqlInbox<P> {
                      select consumer, 0, 0, null, count(blocked) from outbox_inbox_deferred \
                       where {scans} and blocked group by consumer) health \
               group by consumer order by consumer limit 10000",
-            scans = queues.is_empty()
+            scans = must_count_blocked_keys(&queues)
         );
         let all = self.map(query, |row| {
             let mut health = ConsumerHealth::new(get(row, 0)?);
@@ -114,15 +111,8 @@ impl<P: Connections> MySqlInbox<P> {
             })
         };
         let queues = self.read_queues().await?;
-        let consumers = self.read_consumers().await?;
-        let dead = consumers.iter().flatten().map(|row| row.1.unsigned_abs());
-        let rows: u64 = dead.chain(queues.iter().map(|queue| queue.waiting)).sum();
-        if rows >= SCANNED_MAX || queues.iter().any(|queue| queue.has_destination) {
-            let dead = match consumers {
-                Some(consumers) => consumers.into_iter().filter_map(dead_letters).collect(),
-                None => of("").await?,
-            };
-            return Ok(queue::with_failures(dead, queues));
+        if queues.iter().any(|queue| queue.has_destination) {
+            return Ok(queue::with_failures(of("").await?, queues));
         }
         let deferred = "union all select consumer, 0, count(blocked), min(created_at) \
              from outbox_inbox_deferred where not blocked group by consumer";
@@ -132,10 +122,4 @@ impl<P: Connections> MySqlInbox<P> {
             all => all,
         }
     }
-}
-
-fn dead_letters((name, dead, ..): ConsumerRow) -> Option<ConsumerFailures> {
-    let mut one = ConsumerFailures::new(name);
-    one.dead_letters = dead.unsigned_abs();
-    (dead > 0).then_some(one)
 }

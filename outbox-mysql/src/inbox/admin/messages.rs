@@ -46,7 +46,7 @@ impl<P: Connections> MySqlInbox<P> {
         inbox_rows::overview(self, consumers, processes.unwrap_or_default()).await
     }
 
-    pub(super) async fn read_consumers(&self) -> Result<Option<Vec<ConsumerRow>>, InboxAdminError> {
+    async fn read_consumers(&self) -> Result<Option<Vec<ConsumerRow>>, InboxAdminError> {
         let call = sql!("call outbox_inbox_consumers()");
         if_usable(self.map(call, Columns::read).await)
     }
