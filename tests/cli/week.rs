@@ -178,7 +178,8 @@ async fn an_operators_week_goes_as_the_manual_says() {
 
     let broker = week.broker.take().expect("it runs");
     broker.terminate().ended_with(0);
-    week.run(&["send", "--file", "orders.ndjson", "--topic", "orders"], 0);
+    let more = week.place.write("more.ndjson", "{}\n");
+    week.run(&["send", "--file", &more, "--topic", "orders"], 0);
     week.wait("an outage", |d| {
         d["name"] != "billing" || d["lead"]["state"] == "outage"
     });

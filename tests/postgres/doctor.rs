@@ -269,7 +269,8 @@ async fn the_handbook_lists_every_check() {
         "/../docs/operations/monitoring.md"
     );
     let handbook = std::fs::read_to_string(handbook).expect("docs/operations/monitoring.md");
-    let listed: BTreeSet<_> = handbook
+    let (_, section) = handbook.split_once("\n## Checks").expect("the section");
+    let listed: BTreeSet<_> = section
         .lines()
         .filter_map(|line| line.strip_prefix("| `")?.split_once("` | "))
         .filter(|(_, rest)| rest.starts_with("error") || rest.starts_with("warning"))

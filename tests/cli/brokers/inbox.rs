@@ -74,7 +74,7 @@ async fn init_sets_up_the_queue(database: Database) {
     );
     let again = run(&place, "init --broker inbox:billing --test-message --json");
     assert_eq!(again.ended_with(0).json()["file"]["action"], "unchanged");
-    run(&place, "init --consumer mail").ended_with(7);
+    run(&place, "init --broker inbox:mail").ended_with(7);
     assert_eq!(database.queued("billing", "outbox.test").await, 1);
 
     let file = std::fs::read_to_string(place.path().join("outbox.toml")).expect("written");
