@@ -66,7 +66,7 @@ services:
     image: apache/kafka:4.1.1
     command: >
       /opt/kafka/bin/kafka-topics.sh --bootstrap-server kafka:9092
-      --create --if-not-exists --topic orders.placed --partitions 6
+      --create --if-not-exists --topic orders --partitions 6
     depends_on:
       kafka: { condition: service_healthy }
 
@@ -133,7 +133,7 @@ services:
       - |
         while psql -qAt postgres://shop:local@postgres/shop --command "
           with placed as (insert into orders (customer) values ('ann') returning *)
-          select outbox.enqueue('orders.placed', to_jsonb(placed), key => customer) from placed"
+          select outbox.enqueue('orders', to_jsonb(placed), key => customer) from placed"
         do sleep 1; done
     init: true
     restart: unless-stopped

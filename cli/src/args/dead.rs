@@ -78,7 +78,7 @@ pub struct LetterFilter {
     /// Only this cause group, from `outbox dead letters --groups`
     #[arg(long)]
     pub group: Option<String>,
-    /// Only topics that match this pattern, such as 'orders.*'
+    /// Only topics that match this pattern, such as 'shop.*'
     #[arg(long, value_name = "PATTERN")]
     pub topic: Option<TopicPattern>,
     /// Only letters whose error contains this text
@@ -240,7 +240,7 @@ pub struct DeadFilter {
     /// Only this cause group, from `outbox dead groups`
     #[arg(long)]
     pub group: Option<String>,
-    /// Only topics that match this pattern, such as 'orders.*'
+    /// Only topics that match this pattern, such as 'shop.*'
     #[arg(long, value_name = "PATTERN")]
     pub topic: Option<TopicPattern>,
     /// Only messages with this key

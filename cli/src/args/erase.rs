@@ -54,7 +54,7 @@ pub struct Erase {
         requires = "ids_file"
     )]
     pub id_column: Option<String>,
-    /// Only topics that match this pattern, such as 'orders.*'; may be repeated
+    /// Only topics that match this pattern, such as 'shop.*'; may be repeated
     #[arg(long, value_name = "PATTERN")]
     pub topic: Vec<TopicPattern>,
     /// Also erase in this consumer's inbox (a URL as for --store); may be repeated

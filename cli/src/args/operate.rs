@@ -136,7 +136,7 @@ pub struct Resend {
     /// With --since: only messages created before this time [default: now]
     #[arg(long, requires = "since", value_name = "TIME")]
     pub until: Option<Moment>,
-    /// With --since: only topics that match this pattern, such as 'orders.*'
+    /// With --since: only topics that match this pattern, such as 'shop.*'
     #[arg(long, requires = "since", value_name = "PATTERN")]
     pub topic: Option<TopicPattern>,
     /// With --since: only messages with this key
@@ -163,7 +163,7 @@ pub struct Reconcile {
     /// Destination to reconcile [default: the only one]
     #[arg(long, short)]
     pub destination: Option<String>,
-    /// Only topics that match this pattern, such as 'orders.*'
+    /// Only topics that match this pattern, such as 'shop.*'
     #[arg(long, value_name = "PATTERN")]
     pub topic: Option<TopicPattern>,
     /// Run the `[[reconcile]]` comparison from the configuration now

@@ -32,7 +32,7 @@ impl Names {
             false => String::new(),
         };
         Self {
-            topic: format!("{prefix}orders.placed"),
+            topic: format!("{prefix}orders"),
             consumer: format!("{prefix}billing"),
             observer: format!("{prefix}onlooker"),
         }

@@ -24,14 +24,14 @@ fn block(language: &str) -> &'static str {
 async fn guide_delivers_what_confluents_deserializer_reads() {
     let (db, registry) = (TestDb::new().await, apicurio::start().expect("a registry"));
     let (home, place) = (Place::new(), Place::new());
-    let kafka = broker(&home, &["orders.placed"]);
+    let kafka = broker(&home, &["orders"]);
     let destination = block("toml")
         .replace("localhost:9092", &kafka.addr)
         .replace("http://localhost:8081", registry.url());
     let store = format!("[store]\nurl = {:?}\n", db.url());
     place.write("outbox.toml", store + &destination);
     place.run(&["migrate"]).ended_with(0);
-    let tombstone = r#"select outbox.enqueue_bytes('orders.placed', '', 'application/json',
+    let tombstone = r#"select outbox.enqueue_bytes('orders', '', 'application/json',
         key => '1', headers => '{"outbox-tombstone": "true"}')"#;
     for sql in [block("sql"), tombstone] {
         let enqueued = sqlx::raw_sql(sql).execute(db.pool()).await;
@@ -44,10 +44,10 @@ async fn guide_delivers_what_confluents_deserializer_reads() {
         &["doctor"],
         &["config", "check", "--connect"],
     ] {
-        wait_for_output(&place, command, "subject \"orders.placed-value\" does not");
+        wait_for_output(&place, command, "subject \"orders-value\" does not");
     }
     let schema = serde_json::from_str(block("json")).expect("JSON");
-    register(&registry, "orders.placed-value", &schema, &[]);
+    register(&registry, "orders-value", &schema, &[]);
     wait_for_output(&place, &["dead", "list"], "$.day: the string is not a date");
     let script = format!("outbox() {{ \"$0\" \"$@\"; }}\n{}", block("console"));
     let mut shell = Command::new("bash");
@@ -65,7 +65,7 @@ async fn guide_delivers_what_confluents_deserializer_reads() {
         { "key": "1", "type": "application/json", "value": null },
         order(2, "2030-02-01", "5.00"),
     ]);
-    let read = deserialized(&kafka.addr, &registry, "orders.placed", 3);
+    let read = deserialized(&kafka.addr, &registry, "orders", 3);
     assert_eq!(read, expected);
     wait_until_reconciled(&place, 3);
     relay.terminate().ended_with(0);
