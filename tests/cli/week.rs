@@ -32,7 +32,7 @@ impl Week {
         let file = manual.split("```toml\n").nth(1).expect("a configuration");
         let file = file.split("```").next().unwrap_or_default();
         // With further destinations, each relay leads one.
-        let (_, own) = file.split_once("\n\n").expect("a destination");
+        let (_, own) = file.rsplit_once("\n\n").expect("a destination");
         let more = ["products", "customers"]
             .map(|name| own.replace("billing", name).replace("orders", name));
         let file = file.to_owned() + &more.concat();
