@@ -157,7 +157,7 @@ async fn relay_on_mariadb_releases_the_key_and_never_sends_the_erased_message() 
 #[tokio::test(flavor = "multi_thread")]
 async fn guide_erases_in_the_store_and_in_an_inbox() {
     let (place, database) = (Place::new(), TestDb::new().await);
-    let order = |key| Message::bytes("orders.placed", "{}").key(key);
+    let order = |key| Message::bytes("orders", "{}").key(key);
     let by_header = order("o-1").header("user-id", "42");
     let messages = [
         order("customer-42"),
