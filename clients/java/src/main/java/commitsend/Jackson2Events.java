@@ -65,7 +65,10 @@ final class Jackson2Events extends NopAnnotationIntrospector {
     @Override
     public JsonDeserializer<?> modifyDeserializer(
         DeserializationConfig config, BeanDescription type, JsonDeserializer<?> deserializer) {
-      return type.getBeanClass().isPrimitive() ? new NotNull(deserializer) : deserializer;
+      // The description cannot decide this: Jackson describes Long, Integer and Boolean as
+      // primitives.
+      Class<?> handled = deserializer.handledType();
+      return handled != null && handled.isPrimitive() ? new NotNull(deserializer) : deserializer;
     }
   }
 

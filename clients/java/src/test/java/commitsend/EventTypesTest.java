@@ -15,6 +15,7 @@ import java.time.Duration;
 import java.time.Instant;
 import java.time.LocalDate;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
@@ -33,6 +34,8 @@ class EventTypesTest {
 
   @JsonInclude(JsonInclude.Include.NON_DEFAULT)
   record Sparse(int count, String note) {}
+
+  record Boxed(Long id, Integer count, Boolean paid, Double rate, List<Long> lines) {}
 
   static class Bean {
     public int count = 7;
@@ -78,6 +81,14 @@ class EventTypesTest {
     assertEquals(new Placed(1, null), read(json, Placed.class, bytes("{\"id\":1,\"new\":[]}")));
     assertEquals(7, ((Bean) read(json, Bean.class, bytes("{\"new\":1}"))).count);
     assertEquals("plain", read(json, String.class, bytes("plain")));
+  }
+
+  @ParameterizedTest
+  @MethodSource("serializers")
+  void boxedFieldsMayBeNull(JsonSerializer json) throws Exception {
+    var event = new Boxed(null, null, null, null, Arrays.asList(1L, null));
+    assertEquals(event, read(json, Boxed.class, json.serialize(event)));
+    assertEquals(event, read(json, Boxed.class, bytes("{\"lines\":[1,null]}")));
   }
 
   @ParameterizedTest
