@@ -201,7 +201,7 @@ begin
            '27:728aa6f7bee96789648ecc982f896e613f40c986cb96b1575a436ed83d570a0f595dc9382dcc2668545b1053e444e2f8',
            '28:757d907ed052748ed1638f78f0ffa6e2f4c5eb462317026a926a3ddd651a71e4acdbd3b52d667fcf10f5fc9e7a0043ed',
            '29:91b6d49250da17e98b1b4b291bec02661d28c18165eb0fe064ad87648369a22cd20212d46d321a4380785c583e692218',
-           '30:1d198aa57752dc1be22002e374fbbb21b9eee2016c34093b744c88adf092dc9e4b698e54f3fd4fbaf0032bcfadfac7f5',
+           '30:49671544e678456efcae11f2344cd975fa00e09fcd271abe28046712adf70d1ee0c98eec02ff9c27f112af882ee8a9d8',
            '2:304b7fd947b8691b0b26c401efc64c312682f9e9410c874c4d8a6dedb78283b481302cf34bc0d5ef9569378bdd725b6c',
            '3:afe80b9c577ca0945de79d79eaf53ca65dc11fce6de9b2325b75c8d2b5e6784400cc19d314ae6763e927ff79fb8a5064',
            '4:83953d7fbe5d9635f74d9e35f033b57458e72bb18ffc2074a234be483219b6ebb94b375363fa1885296e70111ff67571',
@@ -7580,7 +7580,8 @@ begin
 end
 $$;
 
--- Deletes queued messages, lets their keys continue, and returns their ids.
+-- Deletes queued messages, lets their keys continue, and returns their ids. It skips the lanes that a
+-- process is running, because a handler without a transaction locks no row and needs only its lease.
 create or replace function "outbox".inbox_discard(p_consumer text, p_ids uuid[]) returns setof uuid
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -7593,16 +7594,29 @@ set lock_timeout = '10s'
 as $$
 declare
     tids constant tid[] := array(select r.tid from "outbox".inbox_lock_queued(p_consumer, p_ids) r);
+    lanes constant uuid[] := array(select d.lane from "outbox".inbox_deferred d where d.ctid = any (tids));
+    moment constant timestamptz := clock_timestamp();
+    running uuid[];
     ids uuid[];
-    lanes uuid[];
 begin
+    if lanes = '{}' then
+        return;
+    end if;
+    -- This waits for a fetch that is taking one of the lanes, and keeps later ones away.
+    perform "outbox".inbox_reserve(p_consumer, lanes, 0);
+    running := array(
+        select s.lane from "outbox".inbox_leased(p_consumer, null, moment) s,
+               lateral "outbox".inbox_lane_of(p_consumer, s.lane) l,
+               lateral "outbox".inbox_rows(p_consumer, s.lane, l.head, 1) h
+         where not h.blocked and (h.alone or h.due_at is null or h.due_at <= clock_timestamp()));
     -- inbox_final keeps a duplicate from being applied, and reconciliation from resending the message.
     with dropped as (
-        delete from "outbox".inbox_deferred d where d.ctid = any (tids) returning d.message_id, d.copy, d.lane),
+        delete from "outbox".inbox_deferred d where d.ctid = any (tids) and d.lane <> all (running)
+        returning d.message_id, d.copy),
     final as (
         insert into "outbox".inbox_final select p_consumer, d.message_id, d.copy from dropped d
             on conflict do nothing)
-    select array_agg(d.message_id), array_agg(d.lane) into ids, lanes from dropped d;
+    select array_agg(d.message_id) into ids from dropped d;
     perform "outbox".inbox_release(p_consumer, null, lanes);
     return query select unnest(ids);
 end
@@ -9426,7 +9440,7 @@ insert into "outbox"._additive_migrations (version, description, success, checks
 values (29, 'changes', true, decode('91b6d49250da17e98b1b4b291bec02661d28c18165eb0fe064ad87648369a22cd20212d46d321a4380785c583e692218', 'hex'), 0);
 
 insert into "outbox"._additive_migrations (version, description, success, checksum, execution_time)
-values (30, 'changes', true, decode('1d198aa57752dc1be22002e374fbbb21b9eee2016c34093b744c88adf092dc9e4b698e54f3fd4fbaf0032bcfadfac7f5', 'hex'), 0);
+values (30, 'changes', true, decode('49671544e678456efcae11f2344cd975fa00e09fcd271abe28046712adf70d1ee0c98eec02ff9c27f112af882ee8a9d8', 'hex'), 0);
 $outbox_step$),
 (1, $outbox_step$
 -- The outbox is a log; destinations are cursors over it; exceptions are rows.
@@ -23010,16 +23024,29 @@ set lock_timeout = '10s'
 as $$
 declare
     tids constant tid[] := array(select r.tid from "outbox".inbox_lock_queued(p_consumer, p_ids) r);
+    lanes constant uuid[] := array(select d.lane from "outbox".inbox_deferred d where d.ctid = any (tids));
+    moment constant timestamptz := clock_timestamp();
+    running uuid[];
     ids uuid[];
-    lanes uuid[];
 begin
+    if lanes = '{}' then
+        return;
+    end if;
+    -- This waits for a fetch that is taking one of the lanes, and keeps later ones away.
+    perform "outbox".inbox_reserve(p_consumer, lanes, 0);
+    running := array(
+        select s.lane from "outbox".inbox_leased(p_consumer, null, moment) s,
+               lateral "outbox".inbox_lane_of(p_consumer, s.lane) l,
+               lateral "outbox".inbox_rows(p_consumer, s.lane, l.head, 1) h
+         where not h.blocked and (h.alone or h.due_at is null or h.due_at <= clock_timestamp()));
     -- inbox_final keeps a duplicate from being applied, and reconciliation from resending the message.
     with dropped as (
-        delete from "outbox".inbox_deferred d where d.ctid = any (tids) returning d.message_id, d.copy, d.lane),
+        delete from "outbox".inbox_deferred d where d.ctid = any (tids) and d.lane <> all (running)
+        returning d.message_id, d.copy),
     final as (
         insert into "outbox".inbox_final select p_consumer, d.message_id, d.copy from dropped d
             on conflict do nothing)
-    select array_agg(d.message_id), array_agg(d.lane) into ids, lanes from dropped d;
+    select array_agg(d.message_id) into ids from dropped d;
     perform "outbox".inbox_release(p_consumer, null, lanes);
     return query select unnest(ids);
 end
@@ -24015,7 +24042,7 @@ end
 $$;
 
 insert into "outbox"._additive_migrations (version, description, success, checksum, execution_time)
-values (30, 'changes', true, decode('1d198aa57752dc1be22002e374fbbb21b9eee2016c34093b744c88adf092dc9e4b698e54f3fd4fbaf0032bcfadfac7f5', 'hex'), 0);
+values (30, 'changes', true, decode('49671544e678456efcae11f2344cd975fa00e09fcd271abe28046712adf70d1ee0c98eec02ff9c27f112af882ee8a9d8', 'hex'), 0);
 $outbox_step$)
     ) s(version, statements)
      where case installed when 0 then s.version = 0 else s.version > installed end order by s.version

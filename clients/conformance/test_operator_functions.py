@@ -176,6 +176,20 @@ def test_repairs_skip_a_running_handler_without_waiting(queue: Queue, other: Que
 
 
 @both
+def test_discard_skips_what_a_process_may_run_without_a_lock(queue: Queue, other: Queue) -> None:
+    every = [Message(key, n) for n, key in enumerate("aabbc")]
+    queue.append(*every)
+    fail(queue, every[4], 0)
+    assert len(other.fetch()) == len(every)
+    assert not repair(queue, "discard", *every)
+    # A key that has failed is leased until the next fetch, but nothing of it can run.
+    fail(other, every[2])
+    assert repair(queue, "discard", *every) == {2, 3}
+    other.fetch(0)
+    assert repair(queue, "discard", *every) == {0, 1, 4}
+
+
+@both
 def test_paused_consumer_fetches_nothing(queue: Queue) -> None:
     def set_paused(paused: bool) -> bool:
         return bool(*queue.call("inbox_set_paused", "billing", paused)[0].values())

@@ -65,7 +65,8 @@ begin
     call outbox_inbox_end_repair(saved, list);
 end$$
 
--- Lists the rows as [lane, position, id, copy]. It locks them by position, as consumers do.
+-- Lists the rows as [lane, position, id, copy]. It locks them by position, as consumers do. For a
+-- discard it skips the lanes that a process is running: a handler without a transaction locks no row.
 create procedure if not exists outbox_inbox_lock_queued(
     p_consumer varbinary(63), p_ids longblob, only_failing bool, out list longtext character set ascii)
 begin
@@ -75,7 +76,14 @@ begin
       from (select distinct j.id from json_table(coalesce(ids, '[]'), '$[*]'
                 columns (id char(32) character set ascii path '$[0]')) j) m
            straight_join outbox_inbox_deferred d force index (message)
-        on d.consumer = p_consumer and d.message_id = unhex(m.id);
+        on d.consumer = p_consumer and d.message_id = unhex(m.id)
+           left join outbox_inbox_lane l force index (primary)
+        on l.consumer = p_consumer and l.lane = d.lane and l.run <> '' and l.ready_at >= utc_timestamp(6)
+     where only_failing or l.lane is null
+        or (select h.blocked or h.due_at > utc_timestamp(6) and not h.alone
+              from outbox_inbox_deferred h force index (primary)
+             where h.consumer = p_consumer and h.lane = d.lane
+             order by h.consumer, h.lane, h.position limit 1);
     select json_arrayagg(json_array(j.lane, j.position, j.id, hex(d.copy))) into list
       from json_table(coalesce(places, '[]'), '$[*]' columns (
                lane char(32) character set ascii path '$[0]', position bigint path '$[1]',

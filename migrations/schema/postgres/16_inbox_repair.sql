@@ -46,7 +46,8 @@ begin
 end
 $$;
 
--- Deletes queued messages, lets their keys continue, and returns their ids.
+-- Deletes queued messages, lets their keys continue, and returns their ids. It skips the lanes that a
+-- process is running, because a handler without a transaction locks no row and needs only its lease.
 create or replace function {schema}.inbox_discard(p_consumer text, p_ids uuid[]) returns setof uuid
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -59,16 +60,29 @@ set lock_timeout = '10s'
 as $$
 declare
     tids constant tid[] := array(select r.tid from {schema}.inbox_lock_queued(p_consumer, p_ids) r);
+    lanes constant uuid[] := array(select d.lane from {schema}.inbox_deferred d where d.ctid = any (tids));
+    moment constant timestamptz := clock_timestamp();
+    running uuid[];
     ids uuid[];
-    lanes uuid[];
 begin
+    if lanes = '{}' then
+        return;
+    end if;
+    -- This waits for a fetch that is taking one of the lanes, and keeps later ones away.
+    perform {schema}.inbox_reserve(p_consumer, lanes, 0);
+    running := array(
+        select s.lane from {schema}.inbox_leased(p_consumer, null, moment) s,
+               lateral {schema}.inbox_lane_of(p_consumer, s.lane) l,
+               lateral {schema}.inbox_rows(p_consumer, s.lane, l.head, 1) h
+         where not h.blocked and (h.alone or h.due_at is null or h.due_at <= clock_timestamp()));
     -- inbox_final keeps a duplicate from being applied, and reconciliation from resending the message.
     with dropped as (
-        delete from {schema}.inbox_deferred d where d.ctid = any (tids) returning d.message_id, d.copy, d.lane),
+        delete from {schema}.inbox_deferred d where d.ctid = any (tids) and d.lane <> all (running)
+        returning d.message_id, d.copy),
     final as (
         insert into {schema}.inbox_final select p_consumer, d.message_id, d.copy from dropped d
             on conflict do nothing)
-    select array_agg(d.message_id), array_agg(d.lane) into ids, lanes from dropped d;
+    select array_agg(d.message_id) into ids from dropped d;
     perform {schema}.inbox_release(p_consumer, null, lanes);
     return query select unnest(ids);
 end

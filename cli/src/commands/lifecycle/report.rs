@@ -89,10 +89,13 @@ impl Report<'_> {
             ("discard", _) => format!("discarded {count}"),
             _ => format!("queued {count} to run now"),
         };
-        let why = outcome
-            .error
-            .as_deref()
-            .unwrap_or("running, or in another state by now");
+        let why = outcome.error.as_deref().unwrap_or(match action {
+            "discard" if !is_request => {
+                "its key is running, or it is in another state by now. Hint: pause the consumer, \
+                 and repeat this when its handlers have ended"
+            }
+            _ => "running, or in another state by now",
+        });
         match selected.saturating_sub(changed) {
             0 => done,
             left => format!("{done}. Left out {}: {}", messages(left), line(why)),

@@ -5359,7 +5359,14 @@ begin
       from (select distinct j.id from json_table(coalesce(ids, '[]'), '$[*]'
                 columns (id char(32) character set ascii path '$[0]')) j) m
            straight_join outbox_inbox_deferred d force index (message)
-        on d.consumer = p_consumer and d.message_id = unhex(m.id);
+        on d.consumer = p_consumer and d.message_id = unhex(m.id)
+           left join outbox_inbox_lane l force index (primary)
+        on l.consumer = p_consumer and l.lane = d.lane and l.run <> '' and l.ready_at >= utc_timestamp(6)
+     where only_failing or l.lane is null
+        or (select h.blocked or h.due_at > utc_timestamp(6) and not h.alone
+              from outbox_inbox_deferred h force index (primary)
+             where h.consumer = p_consumer and h.lane = d.lane
+             order by h.consumer, h.lane, h.position limit 1);
     select json_arrayagg(json_array(j.lane, j.position, j.id, hex(d.copy))) into list
       from json_table(coalesce(places, '[]'), '$[*]' columns (
                lane char(32) character set ascii path '$[0]', position bigint path '$[1]',
@@ -5873,7 +5880,7 @@ begin
     call outbox_inbox_leave(saved);
 end$$
 insert ignore into outbox_migrations values (6, 'changes', true,
-    '9adb2edc5292ef956b7faf1869f5e83ee2e69cbb449cb028856506cac0ff6239c50e230855999745484f708460302094',
+    'eabdaa8750f9823a56799b3ae67558ee57d99d7650cb23d9d381c600ad7f4957bcdee81d245a12c8ccbe6e6836636219',
     utc_timestamp(6))$$
 commit$$
 set character_set_client = @outbox_client, character_set_results = @outbox_results,
