@@ -72,6 +72,7 @@ fn entry(row: ConsumerMessage) -> Entry {
     };
     Entry {
         is_overtaken: row.retry_may_reorder(),
+        lacks_record: false,
         id: row.id,
         letter: row.letter,
         seq: None,

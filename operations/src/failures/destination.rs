@@ -50,7 +50,10 @@ pub(super) async fn find(admin: &dyn Admin, name: &str, ids: &[Uuid]) -> Result<
         let known = match dead::record(admin, name, message.seq).await? {
             Some(row) => keys.entry(row),
             None if word == "unrouted" => continue,
-            None => in_state(word),
+            None => Entry {
+                lacks_record: true,
+                ..in_state(word)
+            },
         };
         entries.push(Entry {
             id: Some(id),
@@ -91,6 +94,11 @@ async fn read_types(admin: &dyn Admin, entries: &mut [Entry]) -> Result<(), Erro
     Ok(())
 }
 
+/// Returns whether the message waits for its target, and has used no attempt.
+pub(crate) fn is_held(row: &ExceptionRow) -> bool {
+    row.state == DeliveryState::Retrying && row.attempts == 0 && row.last_error.is_some()
+}
+
 /// Translates the store's word for a state.
 fn in_state(word: &str) -> Entry {
     let (state, reason) = match word {
@@ -124,11 +132,10 @@ impl Keys {
     /// Counts a key's parked messages for the first record that blocks them.
     fn entry(&mut self, row: ExceptionRow) -> Entry {
         let mut known = in_state(row.state.as_str());
-        if known.state == MessageState::Retrying && row.attempts == 0 {
-            known.state = match row.last_error {
-                Some(_) => MessageState::Postponed,
-                None => MessageState::Waiting,
-            };
+        if is_held(&row) {
+            known.state = MessageState::Postponed;
+        } else if known.state == MessageState::Retrying && row.attempts == 0 {
+            known.state = MessageState::Waiting;
         }
         if row.blocks_key && known.is_failing() {
             let key = (row.topic.clone(), row.key.clone());
@@ -136,6 +143,7 @@ impl Keys {
         }
         Entry {
             is_overtaken: self.is_ordered && is_overtaken(&row),
+            lacks_record: row.state == DeliveryState::ParkedFrom,
             id: Some(row.id),
             seq: Some(row.seq),
             event_type: row.topic.clone(),

@@ -50,6 +50,9 @@ pub struct Entry {
     /// It is dead, and its key has continued without it.
     #[serde(skip)]
     pub(crate) is_overtaken: bool,
+    /// At a destination: it has no delivery record of its own, so a relay would ignore a discard.
+    #[serde(skip)]
+    pub(crate) lacks_record: bool,
 }
 
 impl Entry {

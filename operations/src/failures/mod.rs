@@ -13,6 +13,7 @@ use uuid::Uuid;
 
 use crate::Error;
 use crate::dead::Place;
+pub(crate) use destination::is_held;
 pub use entry::{Entry, Filter};
 pub use groups::{Failing, Group};
 

@@ -79,7 +79,7 @@ impl Verb {
             entry.seq.is_some() && entry.state == MessageState::Postponed && entry.error.is_none();
         match self {
             Self::Retry => entry.is_failing() && !is_scheduled,
-            Self::Discard => entry.state != MessageState::Done,
+            Self::Discard => entry.state != MessageState::Done && !entry.lacks_record,
         }
     }
 }

@@ -168,6 +168,11 @@ impl<'a> Request<'a> {
             ("rerun", ..) if entry.state == MessageState::Dead => {
                 format!(". Hint: run {}", command("retry", id))
             }
+            ("discard", ..) if entry.state != MessageState::Done => {
+                ", which has no delivery record to discard. Hint: pause its consumer and discard \
+                 it there once it is sent, or remove its content everywhere with `outbox erase`"
+                    .to_owned()
+            }
             _ => String::new(),
         };
         format!("is {} at {place}{hint}", text::state(&entry))
