@@ -257,6 +257,7 @@ def test_setup_errors_keep_their_type_and_get_a_hint(run):
         text, hint = await failure(db, "none", schema=odd)
         assert f'schema "{odd}" does not exist' in text
         assert "outbox init" in hint
+        assert "commitsend.migrate" in hint
         text, hint = await failure(db, "pg_monitor")
         assert "permission denied" in text
         assert "grant outbox_writer" in hint

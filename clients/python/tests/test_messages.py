@@ -156,6 +156,11 @@ def test_importing_the_package_loads_no_optional_dependency():
     assert set(optional.split()).isdisjoint(loaded)
 
 
+def test_aio_needs_no_import_of_its_own() -> None:
+    code = "import commitsend; print(commitsend.aio.enqueue.__module__)"
+    assert subprocess.check_output([sys.executable, "-c", code], text=True) == "commitsend.aio\n"
+
+
 def test_portable_json_rejects_keys_that_collide():
     with pytest.raises(ValueError, match="the same string"):
         portable_json([{1: "a", "1": "b"}])

@@ -366,7 +366,7 @@ def test_consumer_reports_progress_and_prunes(database, consume, observer, name)
 
 def test_missing_schema_stops_the_consumer(options, consume):
     database = Database.pymysql(**{**options, "database": "mysql"})
-    with pytest.raises(ConsumerError, match="outbox init"):
+    with pytest.raises(ConsumerError, match=r"outbox init.*commitsend\.migrate"):
         consume(database, [message()], print)
 
 

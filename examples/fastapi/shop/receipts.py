@@ -15,6 +15,6 @@ handlers = Handlers()
 def send_receipt(order: OrderPlaced, _: Delivery[Session], message: ReceivedMessage) -> None:
     if url := os.environ.get("RECEIPTS_URL"):
         headers = {"Idempotency-Key": str(message.id)}
-        httpx2.post(url, json=order.model_dump(), headers=headers).raise_for_status()
+        httpx2.post(url, json=order.model_dump(mode="json"), headers=headers).raise_for_status()
     else:
         log.info("receipt for order %d", order.id)

@@ -4,6 +4,7 @@ These functions block. `commitsend.aio` has their asyncio versions, `commitsend.
 Django versions, and `commitsend.consumer` the consumer runtime.
 """
 
+from . import aio as aio
 from ._calls import Erased
 from ._enqueue import enqueue, enqueue_many, enqueue_once
 from ._envelope import message_id

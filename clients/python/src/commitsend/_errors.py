@@ -59,10 +59,17 @@ def is_setup_error(error: BaseException) -> bool:
     return sqlstate(error) in states or mysql_number(error) in numbers
 
 
+# `outbox init` prepares a store for a relay, and tests run without the binary.
+_IN_TESTS = "For a test database, call `commitsend.migrate` or `commitsend.aio.migrate` instead"
+
+
 def add_hint(error: BaseException, schema: str, role: str = "outbox_writer") -> None:
     """Adds a note, once, to a driver error that means the setup is incomplete."""
     if sqlstate(error) in MISSING_SCHEMA:
-        hint = f'schema "{schema}" is missing or outdated in this database. Run `outbox init`'
+        hint = (
+            f'schema "{schema}" is missing or outdated in this database. Run `outbox init`. '
+            + _IN_TESTS
+        )
     elif role == OWNER and (
         sqlstate(error) == MISSING_PRIVILEGE or mysql_number(error) in MYSQL_DENIED
     ):
@@ -70,7 +77,10 @@ def add_hint(error: BaseException, schema: str, role: str = "outbox_writer") -> 
     elif sqlstate(error) == MISSING_PRIVILEGE:
         hint = f"run `grant {role} to ROLE` for this connection's role"
     elif mysql_number(error) in MYSQL_MISSING:
-        hint = "connect to the outbox's database, and run `outbox migrate` or `outbox init` on it"
+        hint = (
+            "connect to the outbox's database, and run `outbox migrate` or `outbox init` on it. "
+            + _IN_TESTS
+        )
     elif mysql_number(error) in MYSQL_DENIED:
         hint = f"grant the role DATABASE_{role} to this login as a default role"
     else:
