@@ -41,7 +41,7 @@ final class Reporter {
     sequence = number == null ? null : Long.valueOf(number);
     List<String> latest =
         response.get("warnings").elements().stream().map(JsonValue::text).toList();
-    latest.stream().filter(text -> !warnings.contains(text)).forEach(state.settings::warn);
+    latest.stream().filter(text -> !warnings.contains(text)).forEach(state.settings::warnVerbatim);
     warnings = latest;
     boolean paused = Boolean.parseBoolean(response.get("paused").text());
     if (paused != state.paused) {

@@ -69,6 +69,11 @@ record Settings(
     warn(problem + ": " + Errors.describe(cause));
   }
 
+  /** Logs a warning that already names the consumer. */
+  void warnVerbatim(String text) {
+    log.write(Level.WARNING, text, null);
+  }
+
   void warnWithTrace(String problem, Throwable cause) {
     log.write(Level.WARNING, subject() + ": " + problem, cause);
   }
