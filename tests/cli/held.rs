@@ -283,6 +283,11 @@ fn the_consumers_verbs_also_repair_a_destination() {
         (group["behind"] == 1).then_some(group)
     });
     assert_eq!(group["state"], "postponed");
+    let status = scene.run("status").stdout;
+    let row = status.lines().find(|row| row.starts_with(" d "));
+    let cells = Vec::from_iter(row.expect(&status).split_whitespace());
+    assert_eq!(cells[7..10], ["0", "1", "1"], "{status}");
+    assert!(!status.contains("retrying"), "{status}");
     let discard = format!("discard d --group {} --yes", text(&group["group"]));
     assert_eq!(scene.json(&discard)["results"][0]["changed"], 1);
     assert_eq!(scene.accepted(1)[0]["currency"], "EUR");

@@ -2,11 +2,13 @@
 
 mod consumers;
 mod text;
+pub(super) mod totals;
 
 use std::collections::BTreeMap;
 
 use outbox_core::{
-    Admin, ConsumerFailures, ConsumerHealth, ConsumerOverview, Counting, Reading, TimerSummary,
+    Admin, ConsumerFailures, ConsumerHealth, ConsumerOverview, Count, Counting, Figure, Reading,
+    Tally, TimerSummary,
 };
 use outbox_operations::Brokers;
 use outbox_operations::locks::unless_blocked;
@@ -23,6 +25,7 @@ use super::verdict::{
 use crate::config::Settings;
 use crate::exit::{Exit, Problem};
 use crate::output::Output;
+use totals::Totals;
 
 /// Problems that are shown above the tables.
 const PROBLEMS_SHOWN: usize = 10;
@@ -44,13 +47,21 @@ pub(super) struct Report {
     consumer_health: Vec<ConsumerHealth>,
     /// Why the health of some consumers is unknown.
     inbox_errors: Vec<String>,
+    /// What each inbox holds, in the order that they were passed.
+    #[serde(skip)]
+    pub inboxes: Vec<Totals>,
 }
 
 impl Report {
-    /// Returns the age of the oldest message that waits for any destination.
-    pub fn oldest_seconds(&self) -> Option<f64> {
+    /// Sums up the destinations and the inboxes.
+    pub fn totals(&self) -> Totals {
+        let tallies = || self.overview.tallies.iter();
         let ages = self.waiting.oldest_waiting_seconds.values();
-        ages.copied().reduce(f64::max)
+        let relayed = Totals {
+            counts: totals::FIGURES.map(|of| tallies().map(|t| self.waiting.count(t, of)).sum()),
+            oldest_seconds: ages.copied().reduce(f64::max),
+        };
+        self.inboxes.iter().copied().chain([relayed]).sum()
     }
 
     /// Returns a relay that serves the store, for a table.
@@ -77,6 +88,18 @@ struct Waiting {
     visited_by: Option<String>,
     /// Null if they cannot be read. The verdict then has the cause.
     timers: Option<TimerSummary>,
+}
+
+impl Waiting {
+    /// Returns a figure for a table. There a held message is postponed, as in `outbox failures`.
+    fn count(&self, tally: &Tally, figure: Figure) -> Count {
+        let oldest = self.retry_causes.get(&tally.destination);
+        match (figure, oldest.map(|oldest| oldest.split(tally))) {
+            (Figure::Retrying, Some((tried, _))) => tried,
+            (Figure::Scheduled, Some((_, held))) => [tally.get(figure), held].into_iter().sum(),
+            _ => tally.get(figure),
+        }
+    }
 }
 
 /// Runs the command. Its exit status does not depend on the verdict; that of `doctor` does.
@@ -144,6 +167,7 @@ pub(super) async fn report(
             timers,
         },
         consumer_health: inboxes.iter().flat_map(|i| i.health.clone()).collect(),
+        inboxes: inboxes.iter().map(Totals::of_inbox).collect(),
         inbox_errors: inboxes.into_iter().filter_map(|i| i.error).collect(),
     })
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use chrono::{DateTime, SecondsFormat, Utc};
 use outbox_core::{
-    Admin, AlertKind, DeliveryState, ExceptionFilter, ExceptionRow, FiringAlert, OpenAlert,
-    Reading, Served, Status, StoreError, Tally, Visitor,
+    Admin, AlertKind, Count, DeliveryState, ExceptionFilter, ExceptionRow, Figure, FiringAlert,
+    OpenAlert, Reading, Served, Status, StoreError, Tally, Visitor,
 };
 use serde::Serialize;
 
@@ -59,6 +59,26 @@ pub struct Retrying {
     pub topic: String,
     /// How many other causes their errors have.
     pub other_causes: usize,
+    /// How many were read.
+    #[serde(skip)]
+    pub(super) read: u64,
+    /// How many of those are held.
+    #[serde(skip)]
+    pub(super) held: u64,
+}
+
+impl Retrying {
+    /// Splits [`Tally::retrying`] into the messages that use attempts, and the held ones, which are
+    /// postponed. Both are estimates if only the oldest were read.
+    pub fn split(&self, tally: &Tally) -> (Count, Count) {
+        let all = tally.get(Figure::Retrying);
+        if self.held == 0 {
+            return (all, Count::default());
+        }
+        let held = all.value.saturating_mul(self.held) / self.read;
+        let part = |value| Count::new(value, all.is_exact && all.value <= RETRYING_MAX as u64);
+        (part(all.value - held), part(held))
+    }
 }
 
 /// Returns the losses that a broker has reported to a relay that has since ended. No other relay
@@ -218,6 +238,11 @@ impl Observed {
                 error: error(row),
                 topic: row.topic.clone(),
                 other_causes: causes.len().saturating_sub(1),
+                read: retrying.len() as u64,
+                held: retrying
+                    .iter()
+                    .filter(|row| crate::failures::is_held(row))
+                    .count() as u64,
             });
             self.retrying.extend(oldest.map(|oldest| (name, oldest)));
         }

@@ -3,7 +3,7 @@
 use chrono::{DateTime, SecondsFormat, TimeDelta, Utc};
 use outbox_core::store_rules::{finding, unknown_finding, unrouted_finding};
 use outbox_core::{
-    DestinationStatus, Figure, Finding, FiringAlert, Severity, Status, Tally, waiting_text,
+    Count, DestinationStatus, Figure, Finding, FiringAlert, Severity, Status, Tally, waiting_text,
 };
 
 use super::{Check, Observed, Retrying, State, consumers, visited};
@@ -95,11 +95,17 @@ fn retrying(tally: &Tally, oldest: Option<&Retrying>) -> Option<Check> {
     if tally.retrying == 0 {
         return None;
     }
-    let (name, messages) = (&tally.destination, tally.get(Figure::Retrying));
-    let mut text = format!(
-        "destination {name:?} is retrying {}",
-        messages.of("message")
-    );
+    let (name, all) = (&tally.destination, tally.get(Figure::Retrying));
+    let (tried, held) = oldest.map_or((all, Count::default()), |oldest| oldest.split(tally));
+    let states = match (tried.value, held.value) {
+        (_, 0) => format!("is retrying {}", tried.of("message")),
+        (0, _) => format!("has postponed {}", held.of("held message")),
+        _ => format!(
+            "is retrying {} and has postponed {held}",
+            tried.of("message")
+        ),
+    };
+    let mut text = format!("destination {name:?} {states}");
     if tally.waiting > tally.retrying {
         text += &format!(" ({} waiting in all)", tally.count().messages_are());
     }

@@ -66,6 +66,30 @@ fn alert(observed: &mut Observed, kind: AlertKind, subject: Option<&str>, text: 
 }
 
 #[test]
+fn held_messages_are_postponed() {
+    for (all, read, held, expected) in [
+        (3, 3, 0, "is retrying 3 messages,"),
+        (3, 3, 2, "is retrying 1 message and has postponed 2,"),
+        (3, 3, 3, "has postponed 3 held messages,"),
+        (900, 200, 200, "has postponed about 900 held messages,"),
+    ] {
+        let mut observed = healthy();
+        orders(&mut observed).retrying = all;
+        let oldest = Retrying {
+            oldest_seconds: 1.0,
+            error: "HTTP 500".to_owned(),
+            topic: "a".to_owned(),
+            other_causes: 0,
+            read,
+            held,
+        };
+        observed.retrying.insert("orders".to_owned(), oldest);
+        let headline = judge(&observed, &[]).headline;
+        assert!(headline.contains(expected), "{headline}");
+    }
+}
+
+#[test]
 fn every_incident_sets_the_headline() {
     use State::{Error, Unknown, Warning};
     type Incident = fn(&mut Observed);
@@ -82,6 +106,8 @@ fn every_incident_sets_the_headline() {
                     error: "no such topic".to_owned(),
                     topic: "a".to_owned(),
                     other_causes: 1,
+                    read: 3,
+                    held: 0,
                 };
                 o.retrying.insert("orders".to_owned(), oldest);
             },

@@ -24,7 +24,7 @@ const SLOW_FAILURE: Duration = Duration::from_secs(1);
 /// The results of the shared checks.
 pub struct Shared {
     brokers: BTreeMap<String, Option<Result<(), BrokerError>>>,
-    inboxes: Vec<ObservedInbox>,
+    pub inboxes: Vec<ObservedInbox>,
 }
 
 impl Shared {
@@ -49,7 +49,7 @@ impl Shared {
         Checked { shared: self, one }
     }
 
-    /// Returns the shared inboxes, and the one in `store`.
+    /// Returns the shared inboxes, and then the one in `store`.
     pub async fn inboxes(&self, one: &Settings, store: &UnsharedStore) -> Vec<ObservedInbox> {
         let mut inboxes = self.inboxes.clone();
         if !lists_own_inbox(one) {

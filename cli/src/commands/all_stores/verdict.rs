@@ -3,13 +3,14 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use outbox_core::{Count, Figure};
+use outbox_core::Count;
 use outbox_operations::verdict::{Check, State};
 
 use super::All;
-use super::report::{Entry, Judged, Report, paragraphs};
+use super::report::{Judged, Report, paragraphs};
 use super::shared::Shared;
 use crate::args::Status;
+use crate::commands::status::totals::Totals;
 use crate::commands::verdict::word;
 use crate::commands::{doctor, status};
 use crate::config::Settings;
@@ -23,14 +24,6 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// Problems and stores that `status` shows.
 const PROBLEMS_SHOWN: usize = 10;
 const STORES_SHOWN: usize = 20;
-
-const COLUMNS: [Figure; 5] = [
-    Figure::Waiting,
-    Figure::Pending,
-    Figure::Retrying,
-    Figure::Parked,
-    Figure::Dead,
-];
 
 impl Judged for status::Report {
     fn problems(&self) -> Vec<Check> {
@@ -54,7 +47,7 @@ pub async fn doctor(all: &All<'_>) -> Result<Exit, Problem> {
         let (brokers, inboxes) = (shared.brokers(one), shared.inboxes(one, store));
         doctor::report(&*store.admin, one, &brokers, inboxes).await
     });
-    let report = report.await;
+    let (report, _) = report.await;
     all.output.emit(&report, |report| {
         paragraphs(&[report.problems().concat(), report.summary()])
     })?;
@@ -64,9 +57,13 @@ pub async fn doctor(all: &All<'_>) -> Result<Exit, Problem> {
 pub async fn status(args: &Status, all: &All<'_>) -> Result<Exit, Problem> {
     let report = check_all(all, async |one, store, shared| {
         let (brokers, inboxes) = (shared.brokers(one), shared.inboxes(one, store));
-        status::report(&*store.admin, args.counting(), one, &brokers, inboxes).await
+        let mut own =
+            status::report(&*store.admin, args.counting(), one, &brokers, inboxes).await?;
+        // The shared inboxes have a row of their own.
+        own.inboxes.drain(..shared.inboxes.len());
+        Ok(own)
     });
-    let report = report.await;
+    let (report, shared) = report.await;
     all.output.emit(&report, |report| {
         let mut problems = report.problems();
         let all = problems.len();
@@ -74,7 +71,11 @@ pub async fn status(args: &Status, all: &All<'_>) -> Result<Exit, Problem> {
             problems.truncate(PROBLEMS_SHOWN);
             problems.push(format!("`outbox doctor` lists all {all} problems\n"));
         }
-        paragraphs(&[problems.concat(), overview(report), report.summary()])
+        paragraphs(&[
+            problems.concat(),
+            overview(report, &shared),
+            report.summary(),
+        ])
     })?;
     Ok(report.exit(0))
 }
@@ -82,63 +83,64 @@ pub async fn status(args: &Status, all: &All<'_>) -> Result<Exit, Problem> {
 async fn check_all<T: Judged>(
     all: &All<'_>,
     check: impl AsyncFn(&Settings, &UnsharedStore, &Shared) -> Result<T, Problem>,
-) -> Report<T> {
+) -> (Report<T>, Shared) {
     let listing = crate::stores::list(all.settings).await;
     let shared = Shared::read(all.settings, &listing).await;
     let sweep = all.sweep("checked", TIMEOUT);
     let job = async |one: &Settings, store: &UnsharedStore| check(one, store, &shared).await;
-    Report::new(&listing, sweep.run(&listing.stores, job).await)
+    let report = Report::new(&listing, sweep.run(&listing.stores, job).await);
+    (report, shared)
 }
 
-/// Returns a table of the worst stores, and then those with the most waiting messages. Its last row
-/// sums up the others.
-fn overview(report: &Report<status::Report>) -> String {
-    let read = report.stores.iter().filter(|entry| entry.result.is_some());
+/// Returns a table of the worst stores, and then those with the largest backlog. Its last rows sum
+/// up the others, and the shared inboxes.
+fn overview(report: &Report<status::Report>, shared: &Shared) -> String {
+    let read = report
+        .stores
+        .iter()
+        .filter_map(|entry| Some((entry, entry.result.as_ref()?)));
     let mut read: Vec<_> = read.collect();
     if read.is_empty() {
         return String::new();
     }
-    read.sort_by_key(|entry| Reverse((entry.state, sum(&[entry], Figure::Waiting).value)));
+    read.sort_by_cached_key(|(entry, own)| Reverse((entry.state, own.totals().backlog())));
     let (shown, others) = read.split_at(read.len().min(STORES_SHOWN));
     let mut table = table([
-        "STORE", "STATE", "BACKLOG", "OLDEST", "WAITING", "RETRYING", "BLOCKED", "DEAD", "RELAY",
+        "STORE",
+        "STATE",
+        "BACKLOG",
+        "OLDEST",
+        "WAITING",
+        "RETRYING",
+        "POSTPONED",
+        "BLOCKED",
+        "DEAD",
+        "RELAY",
     ]);
-    for entry in shown {
-        let relay = entry.result.as_ref().map(status::Report::relay);
-        table.add_row(row(
-            entry.store.clone(),
-            &[entry],
-            relay.unwrap_or_default(),
-        ));
+    let mut is_exact = true;
+    let mut add = |name: &str, state: &str, totals: Totals, relay: &str| {
+        is_exact &= totals.counts.iter().all(|count| count.is_exact);
+        let [backlog, waiting, retrying, postponed, blocked, dead] =
+            totals.counts.map(Count::short);
+        let oldest = totals.oldest_seconds.map_or_else(|| "-".to_owned(), short);
+        let [name, state, relay] = [name, state, relay].map(str::to_owned);
+        table.add_row([
+            name, state, backlog, oldest, waiting, retrying, postponed, blocked, dead, relay,
+        ]);
+    };
+    for (entry, own) in shown {
+        add(&entry.store, word(entry.state), own.totals(), &own.relay());
     }
-    if !others.is_empty() {
+    if let Some((worst, _)) = others.first() {
         let name = format!("({} more)", thousands(others.len() as u64));
-        table.add_row(row(name, others, String::new()));
+        let totals = others.iter().map(|(_, own)| own.totals());
+        add(&name, word(worst.state), totals.sum(), "");
     }
-    let is_exact = COLUMNS.iter().all(|figure| sum(&read, *figure).is_exact);
+    if !shared.inboxes.is_empty() {
+        let is_read = shared.inboxes.iter().all(|inbox| inbox.error.is_none());
+        let state = if is_read { "-" } else { word(State::Unknown) };
+        let totals = shared.inboxes.iter().map(Totals::of_inbox);
+        add("(shared inboxes)", state, totals.sum(), "");
+    }
     format!("{table}\n{}", if is_exact { "" } else { status::ESTIMATES })
-}
-
-fn row(name: String, entries: &[&Entry<status::Report>], relay: String) -> [String; 9] {
-    let state = entries.iter().map(|entry| entry.state).max();
-    let results = entries.iter().filter_map(|entry| entry.result.as_ref());
-    let ages = results.filter_map(status::Report::oldest_seconds);
-    let [waiting, pending, retrying, parked, dead] = COLUMNS.map(|of| sum(entries, of).short());
-    [
-        name,
-        word(state.unwrap_or(State::Ok)).to_owned(),
-        waiting,
-        ages.reduce(f64::max).map_or_else(|| "-".to_owned(), short),
-        pending,
-        retrying,
-        parked,
-        dead,
-        relay,
-    ]
-}
-
-fn sum(entries: &[&Entry<status::Report>], figure: Figure) -> Count {
-    let results = entries.iter().filter_map(|entry| entry.result.as_ref());
-    let tallies = results.flat_map(|result| &result.overview.tallies);
-    tallies.map(|tally| tally.get(figure)).sum()
 }

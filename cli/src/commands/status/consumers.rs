@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use chrono::Utc;
-use outbox_core::{ConsumerOverview, ConsumerStatus, Count, DestinationStatus, Figure, Tally};
+use outbox_core::{
+    ConsumerFailures, ConsumerOverview, ConsumerStatus, Count, DestinationStatus, Figure, Tally,
+};
 use outbox_operations::failures::consumer_of;
 use outbox_operations::status::Overview;
 
@@ -20,6 +22,7 @@ struct Consumer<'a> {
     queue: ConsumerOverview,
     /// Whether an inbox has described its queue and its processes.
     is_read: bool,
+    waiting: &'a Waiting,
     lag: Option<&'a ConsumerStatus>,
     destinations: Vec<(&'a DestinationStatus, &'a Tally)>,
 }
@@ -27,7 +30,7 @@ struct Consumer<'a> {
 /// Returns the tables of the consumers, their processes and their types.
 pub fn human(overview: &Overview, waiting: &Waiting) -> String {
     let all = consumers(overview, waiting);
-    let rows = all.iter().map(|one| one.row(waiting.visited_by.is_some()));
+    let rows = all.iter().map(Consumer::row);
     let header = [
         "CONSUMER",
         "STATE",
@@ -80,22 +83,13 @@ fn consumers<'a>(overview: &'a Overview, waiting: &'a Waiting) -> Vec<Consumer<'
     names.extend(failures.iter().map(|one| &*one.consumer));
     names.extend(waiting.consumer_states.iter().map(|one| &*one.consumer));
     let one = |name: &'a str| {
-        // Several inboxes can have a consumer of this name.
-        let read = waiting
-            .consumer_states
-            .iter()
-            .filter(|one| one.consumer == name);
-        let read = read.cloned().reduce(sum);
-        let mut older = ConsumerOverview::default();
-        for own in failures.iter().filter(|one| one.consumer == name) {
-            older.retrying += own.deferred;
-            older.dead += own.dead_letters;
-        }
+        let states = &waiting.consumer_states;
         let all = overview.destinations();
         Consumer {
             name,
-            is_read: read.is_some(),
-            queue: read.unwrap_or(older),
+            is_read: states.iter().any(|one| one.consumer == name),
+            queue: queue(name, states, failures),
+            waiting,
             lag: lags.iter().find(|one| one.consumer == name),
             destinations: all
                 .filter(|(d, _)| consumer_of(&d.broker) == Some(name))
@@ -103,6 +97,21 @@ fn consumers<'a>(overview: &'a Overview, waiting: &'a Waiting) -> Vec<Consumer<'
         }
     };
     names.into_iter().map(one).collect()
+}
+
+/// Sums up the queues of `name`, which several inboxes can have. An older one has only `failures`.
+pub fn queue(
+    name: &str,
+    states: &[ConsumerOverview],
+    failures: &[ConsumerFailures],
+) -> ConsumerOverview {
+    let mut older = ConsumerOverview::default();
+    for own in failures.iter().filter(|one| one.consumer == name) {
+        older.retrying += own.deferred;
+        older.dead += own.dead_letters;
+    }
+    let read = states.iter().filter(|one| one.consumer == name);
+    read.cloned().reduce(sum).unwrap_or(older)
 }
 
 fn sum(mut all: ConsumerOverview, one: ConsumerOverview) -> ConsumerOverview {
@@ -119,7 +128,7 @@ fn sum(mut all: ConsumerOverview, one: ConsumerOverview) -> ConsumerOverview {
 }
 
 /// Returns what a consumer's queue adds to a figure of a destination.
-fn figure(queue: &ConsumerOverview, figure: Figure) -> Count {
+pub fn figure(queue: &ConsumerOverview, figure: Figure) -> Count {
     let value = match figure {
         Figure::Waiting => queue.waiting + queue.retrying + queue.postponed + queue.blocked,
         Figure::Pending => queue.waiting.saturating_sub(queue.running()),
@@ -156,14 +165,17 @@ impl Consumer<'_> {
                 .value
                 .max(self.lag.and_then(|lag| lag.waiting).unwrap_or(0));
         }
-        let before = self.destinations.iter().map(|(_, tally)| tally.get(of));
+        let before = self
+            .destinations
+            .iter()
+            .map(|(_, tally)| self.waiting.count(tally, of));
         before.chain([own]).sum()
     }
 
     /// Returns one word for whether its messages flow, from the commit to the handler.
-    fn state(&self, is_visited: bool) -> &'static str {
+    fn state(&self) -> &'static str {
         let (queue, relayed) = (&self.queue, self.destinations.iter());
-        let mut relayed = relayed.map(|(d, _)| super::text::state(d, is_visited));
+        let mut relayed = relayed.map(|(d, tally)| super::text::state(d, tally, self.waiting));
         let reports = self.lag.is_some_and(|lag| lag.silent_seconds.is_none());
         let runs = !queue.processes.is_empty() || (reports && self.destinations.is_empty());
         match relayed.find(|state| !matches!(*state, "running" | "idle")) {
@@ -179,7 +191,7 @@ impl Consumer<'_> {
         }
     }
 
-    fn row(&self, is_visited: bool) -> [String; 15] {
+    fn row(&self) -> [String; 15] {
         let (queue, lag) = (&self.queue, self.lag.cloned().unwrap_or_default());
         let ages = self
             .destinations
@@ -191,7 +203,7 @@ impl Consumer<'_> {
         let read = |count| or_dash(self.is_read.then(|| thousands(count)));
         [
             self.name.to_owned(),
-            self.state(is_visited).to_owned(),
+            self.state().to_owned(),
             self.count(Figure::Waiting).short(),
             or_dash(oldest.reduce(f64::max).map(short)),
             or_dash(rate.map(|rate| format!("{rate:.0}"))),

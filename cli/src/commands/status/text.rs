@@ -38,8 +38,8 @@ pub fn human(overview: &Overview, waiting: &Waiting) -> String {
         "EMPTY IN",
         "WAITING",
         "RETRYING",
-        "BLOCKED",
         "POSTPONED",
+        "BLOCKED",
         "DEAD",
         "EXPIRED",
         "BLOCKED KEYS",
@@ -47,7 +47,6 @@ pub fn human(overview: &Overview, waiting: &Waiting) -> String {
         "LED BY",
         "BROKER",
     ]);
-    let visitor = waiting.visited_by.as_deref();
     let brokers = || {
         overview
             .destinations()
@@ -55,7 +54,7 @@ pub fn human(overview: &Overview, waiting: &Waiting) -> String {
     };
     for (destination, tally) in brokers() {
         let empty_in = overview.empty_in_seconds.get(&destination.name);
-        table.add_row(row(destination, tally, visitor, empty_in.copied()));
+        table.add_row(row(destination, tally, waiting, empty_in.copied()));
     }
     let mut text = format!("last seq: {last}\n");
     text.extend(brokers().next().map(|_| format!("\n{table}\n")));
@@ -122,23 +121,24 @@ fn unrouted(all: &[UnroutedStatus]) -> String {
 fn row(
     d: &DestinationStatus,
     tally: &Tally,
-    visitor: Option<&str>,
+    waiting: &Waiting,
     empty_in: Option<f64>,
 ) -> [String; 16] {
-    let count = |figure| tally.get(figure).short();
+    let visitor = waiting.visited_by.as_deref();
+    let count = |figure| waiting.count(tally, figure).short();
     let time = |seconds: Option<f64>| seconds.map_or_else(|| "-".to_owned(), short);
     let rate = d.lead.as_ref().map_or(0.0, |lead| lead.sent_per_second);
     [
         d.name.clone(),
-        state(d, visitor.is_some()).to_owned(),
+        state(d, tally, waiting).to_owned(),
         count(Figure::Waiting),
         time(tally.oldest_waiting_seconds),
         format!("{rate:.0}"),
         time(empty_in),
         count(Figure::Pending),
         count(Figure::Retrying),
-        count(Figure::Parked),
         count(Figure::Scheduled),
+        count(Figure::Parked),
         count(Figure::Dead),
         count(Figure::Expired),
         count(Figure::BlockedKeys),
@@ -154,15 +154,17 @@ fn row(
 }
 
 /// One word for whether messages flow.
-pub fn state(d: &DestinationStatus, is_visited: bool) -> &'static str {
+pub fn state(d: &DestinationStatus, tally: &Tally, waiting: &Waiting) -> &'static str {
+    let retrying = waiting.count(tally, Figure::Retrying).value;
     match d.lead.as_ref().map(|lead| &lead.state) {
         _ if d.paused => "paused",
         Some(LeadState::Opening) => "opening",
-        Some(LeadState::Running) if d.retrying > 0 => "retrying",
+        Some(LeadState::Running) if retrying > 0 => "retrying",
+        Some(LeadState::Running) if d.retrying > 0 => "postponed",
         Some(LeadState::Running) => "running",
         Some(LeadState::Outage { .. }) => "OUTAGE",
         Some(LeadState::Stopped { .. }) => "STOPPED",
-        None if is_visited => "idle",
+        None if waiting.visited_by.is_some() => "idle",
         None => "NO RELAY",
     }
 }

@@ -54,6 +54,30 @@ async fn another_database_is_found_by_configuration_or_flag(flavor: Option<Flavo
 
 on_each_server!(another_database_is_found_by_configuration_or_flag);
 
+/// Returns the column `RETRYING` of these rows in the table of all stores.
+fn retrying<const N: usize>(shop: &Shop, names: [&str; N]) -> [String; N] {
+    let status = shop.prints("status", "STORE");
+    names.map(|name| {
+        let (_, row) = status.split_once(&format!("\n {name} ")).expect(&status);
+        row.split_whitespace().nth(4).expect(&status).to_owned()
+    })
+}
+
+#[tokio::test]
+async fn a_stores_row_counts_its_own_consumers() {
+    let shop = Shop::new(None, None, &["a"]).await;
+    shop.store.start_consumer().await;
+    shop.store.fail(1, LAST_BUT_ONE).await;
+    let url = shop.store.url();
+    let file = format!(
+        "[store]\nallow_non_durable = true\n[stores.eu]\nurl = {url:?}\n\
+         [stores.us]\nurl = 'sqlite:us.db'\n"
+    );
+    shop.place.write("outbox.toml", file);
+    shop.json("migrate", 0);
+    assert_eq!(retrying(&shop, ["eu", "us"]), ["1", "0"]);
+}
+
 #[tokio::test]
 async fn a_shared_inbox_is_listed_once_and_repaired_by_store() {
     let (eu, us) = (Database::new(None).await, Database::new(None).await);
@@ -61,6 +85,10 @@ async fn a_shared_inbox_is_listed_once_and_repaired_by_store() {
     let listed = shop.prints("failures", "2 messages retrying");
     assert_eq!(listed.matches("the bank is down").count(), 1, "{listed}");
     shop.prints("dead list", "the bank is down");
+    assert_eq!(
+        retrying(&shop, ["eu", "us", "(shared inboxes)"]),
+        ["0", "0", "2"]
+    );
 
     let own = shop.prints("failures --store us", "1 message retrying");
     shop.json(&hinted(&own, "retry"), 0);
