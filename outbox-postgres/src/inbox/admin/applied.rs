@@ -16,10 +16,15 @@ const CONSUMERS: &str = "with recursive next (consumer) as (
         (select consumer from {schema}.inbox order by consumer limit 1)
         union all
         select (select i.consumer from {schema}.inbox i where i.consumer > n.consumer order by i.consumer limit 1)
-          from next n where n.consumer is not null)
+          from next n where n.consumer is not null),
+     dead (consumer) as (
+        (select consumer from {schema}.inbox_dead order by consumer limit 1)
+        union all
+        select (select d.consumer from {schema}.inbox_dead d where d.consumer > n.consumer order by d.consumer limit 1)
+          from dead n where n.consumer is not null)
      select consumer from next where consumer is not null
      union
-     select consumer from {schema}.inbox_dead order by consumer";
+     select consumer from dead where consumer is not null order by consumer";
 
 const OLDER: &str =
     "select exists (select from {schema}.inbox where consumer = $1 and accepted_at < $2)";
