@@ -51,6 +51,13 @@ pub trait InboxAdmin: Send + Sync {
         Ok(Vec::new())
     }
 
+    /// Returns a handle that reads [`Self::queues`] only once, or `None` if that saves nothing.
+    /// Most reads of a consumer's status need those figures, which are slow while many keys fail.
+    #[doc(hidden)]
+    fn for_one_observation(&self) -> Option<Box<dyn InboxAdmin + '_>> {
+        None
+    }
+
     /// Returns the messages among `ids` that wait in the queue of `consumer`, in any order.
     async fn queued_among(
         &self,

@@ -1,6 +1,7 @@
 //! Combines what a store has read about consumers. Only the stores use this.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
 
 use chrono::{DateTime, Utc};
 
@@ -34,6 +35,35 @@ pub type ProcessRow = (
 /// A consumer's latest run: the consumer, whether the run has just started, and whether it reads
 /// only the queue.
 pub type RunRow = (String, bool, bool);
+
+/// The figures that [`InboxAdmin::for_one_observation`] keeps. The default keeps none.
+#[derive(Clone, Debug, Default)]
+pub struct QueueCache(Option<Arc<OnceLock<Vec<ConsumerQueue>>>>);
+
+impl QueueCache {
+    /// Returns an empty cache that keeps its first result.
+    pub fn enabled() -> Self {
+        Self(Some(Arc::default()))
+    }
+
+    /// Returns the kept figures, or else those of `read`.
+    ///
+    /// # Errors
+    /// The error of `read`, which is not kept.
+    pub async fn get_or<E>(
+        &self,
+        read: impl Future<Output = Result<Vec<ConsumerQueue>, E>>,
+    ) -> Result<Vec<ConsumerQueue>, E> {
+        if let Some(queues) = self.0.as_deref().and_then(OnceLock::get) {
+            return Ok(queues.clone());
+        }
+        let queues = read.await?;
+        Ok(match &self.0 {
+            Some(kept) => kept.get_or_init(|| queues).clone(),
+            None => queues,
+        })
+    }
+}
 
 /// Returns [`InboxAdmin::overview`]. `consumers` is `None` if the inbox is too old for them.
 ///

@@ -135,10 +135,15 @@ async fn repair(operator: &dyn InboxAdmin) {
             .paused_at
             .is_some()
     );
+    let observation = operator.for_one_observation().expect("it has queues");
+    observation.standings().await.expect("read the queues");
     let retried = operator.retry_now("c", &[id(2), id(3)]).await;
     assert_eq!(retried.expect("retry"), [id(2)]);
     let discarded = operator.discard_queued("c", &[id(2), id(3)]).await;
     assert_eq!(discarded.expect("discard").len(), 2);
+    for (inbox, queued) in [(&*observation, 3), (operator, 1)] {
+        assert_eq!(inbox.queues().await.expect("queues")[0].waiting, queued);
+    }
     let queued = operator.rerun("c", &[record(1), record(2)]).await;
     assert_eq!(queued.expect("rerun"), [id(1)]);
     assert_eq!(operator.pruned_up_to("c").await.expect("read"), None);

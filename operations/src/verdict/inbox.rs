@@ -60,6 +60,8 @@ pub async fn observe_inbox(
 
 impl ObservedInbox {
     async fn read(&mut self, inbox: &dyn InboxAdmin) -> Result<(), InboxAdminError> {
+        let cached = inbox.for_one_observation();
+        let inbox = cached.as_deref().unwrap_or(inbox);
         self.standings = inbox.standings().await?;
         if super::has_lag(&self.standings) {
             self.enqueue_times = inbox.unapplied_enqueue_times().await.unwrap_or_default();

@@ -8,6 +8,7 @@ mod runs;
 use std::collections::HashMap;
 
 use async_trait::async_trait;
+use outbox_core::inbox_rows::QueueCache;
 use outbox_core::limits::NAME_BYTES_MAX;
 use outbox_core::store_rules::error_text;
 use outbox_core::{ConsumerReport, Inbox, InboxContract, InboxError, Record};
@@ -38,11 +39,13 @@ pub(crate) const HAS_OUTBOX: &str = "select 1 from information_schema.tables
 #[derive(Clone, Debug)]
 pub struct MySqlInbox<P = MySqlPool> {
     pub(crate) pool: P,
+    queues: QueueCache,
 }
 
 impl<P> MySqlInbox<P> {
     pub(crate) fn over(pool: P) -> Self {
-        Self { pool }
+        let queues = QueueCache::default();
+        Self { pool, queues }
     }
 }
 

@@ -21,6 +21,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use outbox_core::inbox_rows::QueueCache;
 use outbox_core::store_rules::error_text;
 use outbox_core::{ConsumerReport, Inbox, InboxContract, InboxError, Record};
 use outbox_migrations::in_schema;
@@ -111,6 +112,7 @@ pub struct PostgresInbox {
     store: Option<Pool>,
     /// The database was unavailable since the pool's idle connections were last tested.
     suspect: Arc<AtomicBool>,
+    queues: QueueCache,
 }
 
 /// The statements, with the schema's name in them.
@@ -150,6 +152,7 @@ impl PostgresInbox {
             stateless: Arc::default(),
             store: None,
             suspect: Arc::default(),
+            queues: QueueCache::default(),
         }
     }
 

@@ -14,7 +14,7 @@ const ATTEMPTS: u32 = 5;
 
 /// Runs statements outside a transaction.
 #[async_trait]
-pub trait Connections: Send + Sync {
+pub trait Connections: Clone + Send + Sync {
     async fn attempt(&self, sql: Sql) -> Result<Vec<MySqlRow>, InboxAdminError>;
 
     /// Only a store has a connection to spare for this.

@@ -9,6 +9,10 @@ use crate::inbox::MySqlInbox;
 use crate::sql::row::get;
 use crate::sql::sql;
 
+/// The largest queue that is counted row by row, and how many of them. Each reading pays for both.
+const RECOUNTED_ROWS: u64 = 1_000;
+const RECOUNTED_QUEUES: usize = 10;
+
 /// Returns `None` if an inbox of an older version lacks the routine, or the login may not use it.
 pub(super) fn if_usable<T>(
     result: Result<T, InboxAdminError>,
@@ -41,6 +45,10 @@ pub(super) fn with_failures(
 
 impl<P: Connections> MySqlInbox<P> {
     pub(super) async fn read_queues(&self) -> Result<Vec<ConsumerQueue>, InboxAdminError> {
+        self.queues.get_or(Box::pin(self.query_queues())).await
+    }
+
+    async fn query_queues(&self) -> Result<Vec<ConsumerQueue>, InboxAdminError> {
         let rows = self
             .pool
             .rows(sql!("call outbox_inbox_queues(); select utc_timestamp(6)"));
@@ -66,7 +74,32 @@ impl<P: Connections> MySqlInbox<P> {
             Ok(queue)
         };
         let all: Result<_, outbox_core::StoreError> = rows.iter().map(read).collect();
-        all.map_err(|error| InboxAdminError::Other(error.into()))
+        let mut all: Vec<_> = all.map_err(|error| InboxAdminError::Other(error.into()))?;
+        let is_small = |queue: &&mut ConsumerQueue| (2..=RECOUNTED_ROWS).contains(&queue.waiting);
+        let small: Vec<_> = all.iter_mut().filter(is_small).collect();
+        for queue in small.into_iter().take(RECOUNTED_QUEUES) {
+            if_usable(self.recount(queue).await)?;
+        }
+        Ok(all)
+    }
+
+    /// The procedure subtracts positions, so it also counts what was discarded from within a key.
+    async fn recount(&self, queue: &mut ConsumerQueue) -> Result<(), InboxAdminError> {
+        let query = sql!(
+            "select coalesce(sum(l.holes), 0), \
+                    coalesce(sum(if(h.blocked or h.due_at is not null, 0, l.holes)), 0) \
+               from (select consumer, lane, min(position) as head, \
+                            max(position) - min(position) + 1 - count(lane) as holes \
+                       from outbox_inbox_deferred where consumer = {consumer} \
+                      group by consumer, lane having holes > 0) l \
+                    straight_join outbox_inbox_deferred h \
+                 on h.consumer = l.consumer and h.lane = l.lane and h.position = l.head",
+            consumer = queue.consumer.as_str()
+        );
+        let (all, runnable): (u64, u64) = self.optional(query).await?.unwrap_or_default();
+        queue.waiting = queue.waiting.saturating_sub(all);
+        queue.runnable = queue.runnable.saturating_sub(runnable).min(queue.waiting);
+        Ok(())
     }
 
     pub(super) async fn queue_letter(

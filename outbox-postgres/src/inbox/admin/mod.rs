@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use chrono::{DateTime, Utc};
+use outbox_core::inbox_rows::QueueCache;
 use outbox_core::{
     AppendRecord, ConsumerFailures, ConsumerHealth, ConsumerMessage, ConsumerOverview,
     ConsumerQueue, ConsumerStatus, DeadLetter, DeadLetterContent, DeadLetterFilter, Erasure,
@@ -61,6 +62,12 @@ impl InboxAdmin for PostgresInbox {
 
     async fn queues(&self) -> Result<Vec<ConsumerQueue>, InboxAdminError> {
         self.read_queues().await.map_err(classify)
+    }
+
+    fn for_one_observation(&self) -> Option<Box<dyn InboxAdmin + '_>> {
+        let mut inbox = self.clone();
+        inbox.queues = QueueCache::enabled();
+        Some(Box::new(inbox))
     }
 
     async fn queued_among(

@@ -29,6 +29,10 @@ fn is_uncallable(error: &sqlx::Error) -> bool {
 
 impl PostgresInbox {
     pub(crate) async fn read_queues(&self) -> Result<Vec<ConsumerQueue>, InboxError> {
+        self.queues.get_or(Box::pin(self.query_queues())).await
+    }
+
+    async fn query_queues(&self) -> Result<Vec<ConsumerQueue>, InboxError> {
         let query = sqlx::query(AssertSqlSafe(in_schema(QUEUES, self.schema())));
         let mut tx = self.begin_admin().await?;
         let rows = match query.persistent(false).fetch_all(&mut *tx).await {
