@@ -32,7 +32,7 @@ def oldest() -> dict[str, str]:
         re.findall(r"^\| `commitsend/\w+` \| `(.+?)` \| (\d+\.\d+\.\d+) ", page, re.M)
     )
     peers = json.loads((PACKAGE / "package.json").read_text())["peerDependencies"]
-    return {name: documented.get(name, wanted.lstrip("^>=")) for name, wanted in peers.items()}
+    return {name: wanted.lstrip("^>=") for name, wanted in peers.items()} | documented
 
 
 def with_libraries(top: Path, versions: dict[str, str]) -> Path:

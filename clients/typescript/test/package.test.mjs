@@ -47,6 +47,16 @@ it("the manifest at the repository's root describes the same package", () => {
   }
 });
 
+// npm resolves the peers of an optional peer that is not installed, and fails on a conflict.
+// It ignores a library that only peerDependenciesMeta names, which pnpm and Yarn still link.
+it("no peer dependency constrains an application's unrelated libraries", () => {
+  const { packages } = require("../package-lock.json");
+  const indirect = Object.keys(require("../package.json").peerDependencies).flatMap((name) =>
+    Object.keys(packages[`node_modules/${name}`].peerDependencies ?? {}),
+  );
+  assert.deepEqual(indirect.sort(), ["@types/node", "pg-native", "pg-query-stream"]);
+});
+
 it("messageId finds the ID in the headers of each transport", () => {
   assert.equal(messageId({ ce_id: [Buffer.from("x"), Buffer.from(ID)] }), ID);
   assert.equal(messageId({ "cloudEvents:id": ID.toUpperCase() }), ID);
