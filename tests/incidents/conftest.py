@@ -7,7 +7,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 import pytest
 
 import scenario
-from plan import STORES, Options, Plan
+from plan import STORES, ConsumerPlan, Options, Plan
 from stores import Postgres
 from support import STOPPING
 
@@ -43,11 +43,19 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     given = list(parse_seeds(option.seeds)) if option.seeds else []
     cases = {(seed, store) for store in stores for seed in given or (*DEFAULT_SEEDS[store], *SEEDS)}
     plans = [Plan.draw(store, seed, option.released) for seed, store in sorted(cases)]
-    metafunc.parametrize("plan", plans, ids=lambda plan: f"{plan.store}-{plan.seed}")
+    # SQLite and 1.0.0 have no queue. Two seeds in a row have both values of `on_dead`.
+    queues = [store for store in stores if store != "sqlite" and not option.released]
+    consumers = [ConsumerPlan(store, seed) for seed in given or SEEDS[:2] for store in queues]
+    # A consumer's seeds wait longest for alerts, so they start first.
+    metafunc.parametrize("plan", [*consumers, *plans], ids=name_of)
+
+
+def name_of(plan: Plan | ConsumerPlan) -> str:
+    return "consumer-" * isinstance(plan, ConsumerPlan) + f"{plan.store}-{plan.seed}"
 
 
 @pytest.fixture(scope="session", autouse=True)
-def runs(request: pytest.FixtureRequest) -> Iterator[dict[Plan, Future[str | None]]]:
+def runs(request: pytest.FixtureRequest) -> Iterator[dict[Plan | ConsumerPlan, Future[str | None]]]:
     option = request.config.option
     options = Options(option.released, option.patience, option.keep_going)
     calls = [item.callspec for item in request.session.items if hasattr(item, "callspec")]

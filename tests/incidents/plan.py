@@ -20,6 +20,12 @@ class Options:
 
 
 @dataclass(frozen=True)
+class ConsumerPlan:
+    store: str
+    seed: int
+
+
+@dataclass(frozen=True)
 class Plan:
     store: str
     seed: int

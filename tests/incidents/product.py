@@ -47,8 +47,18 @@ class Outbox:
         self.environment = {"PATH": os.defpath, "HOME": str(directory), "TMPDIR": str(directory)}
 
     def run(self, *arguments: str, stdin: str = "", codes: Container[int] = (0,)) -> Result:
+        done = self.execute([*arguments, "--json"], stdin, codes)
+        return Result(done.returncode, json.loads(done.stdout) if done.stdout else None)
+
+    def text(self, *arguments: str) -> str:
+        done = self.execute([*arguments], "", (0,))
+        return done.stdout + done.stderr
+
+    def execute(
+        self, arguments: list[str], stdin: str, codes: Container[int]
+    ) -> subprocess.CompletedProcess[str]:
         done = subprocess.run(
-            [self.binary, *arguments, "--json"],
+            [self.binary, *arguments],
             cwd=self.directory,
             env=self.environment,
             input=stdin,
@@ -62,7 +72,7 @@ class Outbox:
         if done.returncode not in codes:
             output = (done.stdout + done.stderr)[-600:]
             raise Wrong(f"`{command[:300]}` exits with {done.returncode}, not {codes}: {output}")
-        return Result(done.returncode, json.loads(done.stdout) if done.stdout else None)
+        return done
 
 
 class Process:
@@ -73,10 +83,13 @@ class Process:
         self.log = outbox.directory / f"{arguments[0]}.log"
         self.child: subprocess.Popen[bytes] | None = None
 
+    def command_line(self) -> list[str]:
+        return [self.outbox.binary, *self.arguments]
+
     def start(self) -> None:
         with self.log.open("a") as log:
             self.child = subprocess.Popen(
-                [self.outbox.binary, *self.arguments],
+                self.command_line(),
                 cwd=self.outbox.directory,
                 env=self.outbox.environment | self.variables,
                 stdin=subprocess.DEVNULL,

@@ -10,8 +10,10 @@ from pathlib import Path
 from random import Random
 
 import alerts
+import consumers.scenario
+import consumers.world
 from incidents import INCIDENTS, traffic
-from plan import HOOK, ROUTES, Options, Plan
+from plan import HOOK, ROUTES, ConsumerPlan, Options, Plan
 from quiet import compare, settle
 from repairs import REPAIRS, discard_scheduled_messages
 from support import Wrong, wait
@@ -84,7 +86,7 @@ def play(world: World, wrong: list[str]) -> None:
             return
 
 
-def report(world: World, wrong: list[str]) -> str:
+def report(world: World | consumers.world.World, wrong: list[str]) -> str:
     plan, released = world.plan, " --released" * world.options.released
     notifications = [
         f"{n.received_at - world.started_at:6.1f} s  {n}" for n in world.pager.notifications
@@ -94,7 +96,7 @@ def report(world: World, wrong: list[str]) -> str:
         "Plan": [str(plan), f"load average {os.getloadavg()[0]:.0f} on {os.cpu_count()} CPU cores"],
         "Incidents": world.story,
         "Alerts": notifications,
-        "Ledger": list(map(world.ledger.summary, ROUTES)),
+        "Ledger": world.summary(),
         "Configuration, log output and every command's output": [str(world.outbox.directory)],
         "Run it again": [
             f"cargo xtask test incidents --stores {plan.store} --seeds {plan.seed}{released}"
@@ -106,14 +108,21 @@ def report(world: World, wrong: list[str]) -> str:
     )
 
 
-def run(plan: Plan, options: Options) -> str | None:
+def run(plan: Plan | ConsumerPlan, options: Options) -> str | None:
     """Returns the report if the seed fails. Its directory then stays."""
     directory = Path(tempfile.mkdtemp(prefix=f"incidents-{plan.store}-{plan.seed}-"))
     wrong: list[str] = []
     with ExitStack() as stack:
-        world = World(plan, options, directory, stack)
+        world: World | consumers.world.World
+        if isinstance(plan, Plan):
+            world = World(plan, options, directory, stack)
+        else:
+            world = consumers.world.World(plan, options, directory, stack)
         try:
-            play(world, wrong)
+            if isinstance(world, World):
+                play(world, wrong)
+            else:
+                consumers.scenario.play(world, wrong)
         except Wrong as error:
             wrong.append(str(error))
         except Exception:
@@ -121,5 +130,8 @@ def run(plan: Plan, options: Options) -> str | None:
         failure = report(world, wrong) if wrong else None
     if failure:
         (directory / "report.txt").write_text(failure)
-    shutil.rmtree(world.broker.data if failure else directory)
+        if isinstance(world, World):
+            shutil.rmtree(world.broker.data)
+    else:
+        shutil.rmtree(directory)
     return failure

@@ -70,6 +70,9 @@ class World:
     def note(self, event: str) -> None:
         self.story.append(f"{time.time() - self.started_at:6.1f} s  {event}")
 
+    def summary(self) -> list[str]:
+        return list(map(self.ledger.summary, ROUTES))
+
     def deadline(self) -> float:
         return time.time() + self.options.patience
 

@@ -1,0 +1,1 @@
+"""The incidents of a consumer that an `inbox:` destination feeds."""
