@@ -96,9 +96,9 @@ impl<P: Connections> MySqlInbox<P> {
                    from (select d.consumer, count(d.id) as dead, 0 as deferred, \
                                 cast(null as datetime(6)) as since \
                            from outbox_inbox_dead d \
-                          where (select count(*) from outbox_inbox i \
-                                  where i.consumer = d.consumer \
-                                    and i.message_id = d.message_id) = 0 \
+                                left join outbox_inbox i force index (primary) \
+                             on i.consumer = d.consumer and i.message_id = d.message_id \
+                          where i.message_id is null \
                           group by d.consumer {deferred}) failures \
                   group by consumer order by consumer limit 10000",
                 deferred = Sql::fixed(deferred)
