@@ -31,6 +31,11 @@ export class Log implements Logger {
     this.write("error", `: ${message}`);
   }
 
+  /** Logs a warning that already names the consumer. */
+  warnVerbatim(message: string): void {
+    this.logger.warn(oneLine(message));
+  }
+
   /** Logs at most one warning about `subject` in 10 s. */
   warnThrottled(subject: string, message: string): void {
     const now = performance.now();

@@ -93,7 +93,9 @@ export class Maintenance<Tx> {
     const { status, settings, poll } = this.state;
     status.careful = careful;
     this.sequence = sequence;
-    for (const text of warnings) if (!this.warnings.includes(text)) settings.logger.warn(text);
+    for (const text of warnings) {
+      if (!this.warnings.includes(text)) settings.logger.warnVerbatim(text);
+    }
     this.warnings = warnings;
     if (paused === status.paused) return;
     status.paused = paused;
