@@ -112,7 +112,12 @@ fn complete(status: &mut ConsumerStatus, observed: &Observed) {
     let all = observed.inboxes.iter().flat_map(|inbox| &inbox.overview);
     for own in all.filter(|one| one.consumer == status.consumer) {
         let queued = own.waiting + own.retrying + own.postponed + own.blocked;
-        status.waiting = status.waiting.max((queued > 0).then_some(queued));
+        // Without a broker, an empty queue is an empty backlog, and not an unknown one.
+        let mut sources = own.processes.iter().map(|one| one.source.as_deref());
+        let is_whole = !own.processes.is_empty() && sources.all(|source| source == Some("inbox"));
+        status.waiting = status
+            .waiting
+            .max((is_whole || queued > 0).then_some(queued));
         status.applied_per_second = status.applied_per_second.or(own.applied_per_second());
     }
 }

@@ -37,6 +37,8 @@ pub(super) struct FailureList {
     retrying: Vec<Failure>,
     /// Those of them that are in no group, because they only wait for their target.
     untried: Vec<Untried>,
+    /// The 200 largest groups that consumers retry or postpone, as in `/handler-failures`.
+    at_consumers: Vec<Failure>,
     /// Inboxes whose dead letters are not included.
     unread_inboxes: Vec<UnreadInbox>,
 }
@@ -49,7 +51,7 @@ pub(super) struct Untried {
 }
 
 /// Failures with the same cause and topic, at one destination or of one consumer.
-/// Only those of `/handler-failures` have the fields from `type` on.
+/// Only those of `/handler-failures` and `at_consumers` have the fields from `type` on.
 #[derive(Default, Serialize, ToSchema)]
 pub(super) struct Failure {
     pub id: String,
@@ -133,8 +135,7 @@ pub(super) struct FailedMessage {
 
 /// List failures by cause
 ///
-/// It counts every dead message, and those that the relay retries. `/handler-failures` has those
-/// that a consumer retries.
+/// It counts every dead message, and those that the relay retries.
 #[utoipa::path(get, path = "/failures", operation_id = "listFailures", tag = "Failures",
     params(Freshness),
     responses((status = 200, description = "The latest count", body = FailureList)))]
@@ -142,7 +143,12 @@ pub(super) async fn list(
     Extension(app): Shared,
     Query(Freshness { fresh }): Query<Freshness>,
 ) -> Reply<FailureList> {
-    let counted = app.causes.get(fresh).await?;
+    let (counted, handled) = tokio::try_join!(app.causes.get(fresh), app.handlers.get(fresh))?;
+    let handled = handled
+        .value
+        .groups
+        .iter()
+        .map(|c| handlers::failure(&app, c));
     let largest = |is_retrying| {
         let groups = counted.value.groups.iter();
         let groups = groups.filter(|cause| cause.is_retrying == is_retrying);
@@ -159,6 +165,7 @@ pub(super) async fn list(
         retrying_total: counted.value.retrying,
         retrying: largest(true),
         untried: untried.collect(),
+        at_consumers: handled.filter(|f| f.retrying).take(GROUPS_MAX).collect(),
         unread_inboxes: unread(&app, &counted.value.unread),
     }))
 }

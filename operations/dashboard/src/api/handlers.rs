@@ -123,7 +123,7 @@ fn before_trace(text: &str) -> &str {
     (text.split_once(INLINE_TRACE)).map_or(text, |(error, _)| error.trim_end())
 }
 
-fn failure(app: &App, cause: &HandlerCause) -> Failure {
+pub(super) fn failure(app: &App, cause: &HandlerCause) -> Failure {
     let group = &cause.group;
     Failure {
         id: cause.id.clone(),

@@ -74,6 +74,18 @@ def billing(tmp_path: Path) -> Iterator[Billing]:
         stand.close()
 
 
+def test_a_consumer_that_nothing_feeds_has_no_backlog(billing: Billing) -> None:
+    stand = billing.stand
+    database = Database.psycopg(stand.store)
+    with Consumer("mail", billing.write_invoice, database=database, schema=stand.schema):
+
+        def backlogs() -> dict[str, int | None]:
+            rows = billing.api.get("overview?fresh=true")["consumers"]
+            return {row["name"]: row["waiting"] for row in rows}
+
+        wait_for(lambda: backlogs().get("mail") == 0)
+
+
 def test_a_bad_deploy_takes_one_click_to_find_and_one_to_repair(
     page: Page, billing: Billing
 ) -> None:
@@ -116,7 +128,9 @@ def test_each_state_is_listed_and_has_a_repair(page: Page, billing: Billing) -> 
     billing.send("order.lost")
     billing.has(retrying=1, postponed=1, blocked=1, dead=2, pending=0)
     billing.errors.clear()
-    assert billing.api.get("failures?fresh=true")["retrying_total"] == 0
+    listed = billing.api.get("failures?fresh=true")
+    assert listed["retrying_total"] == 0
+    assert sorted(group["state"] for group in listed["at_consumers"]) == ["postponed", "retrying"]
     point = billing.api.get("history?consumer=billing&paired=true")["points"][-1]
     assert (point["consumers"]["dead"], point["destinations"]["dead"]) == (2, 0)
 

@@ -194,7 +194,8 @@ export function failureCard(failure, isLinked) {
 
 /** @param {Api.Failure} f */
 const notes = (f) => [
-  !!f.attempts && (f.attempts > 1 && f.messages > 1 ? "Up to " : "") + count(f.attempts, "attempt"),
+  !!f.attempts &&
+    (f.attempts > 1 && f.messages > 1 ? "Up to " : "") + `${count(f.attempts, "attempt")} so far`,
   f.next_attempt_at && ["Next attempt ", due(f.next_attempt_at)],
   !!f.behind && h("strong", `Blocks ${count(f.behind, "later message")}`),
   f.destination && f.retrying && ["The oldest was enqueued ", ago(f.first_at)],
