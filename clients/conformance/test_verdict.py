@@ -115,6 +115,7 @@ def test_hint_for_an_unfed_consumer_adds_it(db: Db, operator: Operator) -> None:
     before, consumer = operator.file.read_text(), operator.consumer("Mail.v2", db)
     consumer.until(lambda: "Hint:" in consumer.output(), "it warns")
     assert "`outbox init --consumer Mail.v2" in operator.problems("consumers")
+    assert "`outbox init --consumer Mail.v2" in operator.run("failures")
     assert "`outbox init --consumer Mail.v2" in operator.run("relay --once")
     operator.run("init --consumer a/b", code=3)
     operator.run("init --consumer main", code=7)

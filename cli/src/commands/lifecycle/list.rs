@@ -94,7 +94,7 @@ async fn read(target: Target<'_>, args: &Failures) -> Result<Listed, Problem> {
     read.await
 }
 
-/// A pause or an outage fails no message, so an empty list would hide it.
+/// A pause, an outage or a missing destination fails no message, so an empty list would hide it.
 async fn stalled(targets: &[Target<'_>], scope: &Scope<'_>) -> Vec<String> {
     let mut destinations = Vec::new();
     if let Some(first) = targets.first()
@@ -111,7 +111,12 @@ async fn stalled(targets: &[Target<'_>], scope: &Scope<'_>) -> Vec<String> {
         );
         let paused = format!("{place} is paused. Hint: {resume}");
         if let Some(inbox) = target.inbox {
-            return inbox.consumers.get(target.name)?.paused_at.map(|_| paused);
+            let own = inbox.consumers.get(target.name)?;
+            let unfed = own.warnings.iter().find(|one| one.cause == "unfed");
+            return own
+                .paused_at
+                .map(|_| paused)
+                .or(unfed.map(|one| one.text.clone()));
         }
         let own = destinations.iter().find(|d| d.name == target.name)?;
         match own.lead.as_ref().map(|lead| &lead.state) {
@@ -132,6 +137,9 @@ fn human(listed: &Listed, scope: &Scope<'_>) -> String {
     let mut end = match listed.groups.is_empty() {
         true if !listed.errors.is_empty() => String::new(),
         true => "no retrying, postponed or dead message matches\n".to_owned(),
+        false if !listed.messages.is_empty() => {
+            "`retry` and `discard` take this --group, or single IDs\n".to_owned()
+        }
         false => "With the same --group, `failures` lists the messages, and `discard` abandons \
                   them\n"
             .to_owned(),
@@ -161,7 +169,7 @@ fn group(group: &Group, scope: &Scope<'_>) -> String {
         ("topic", Some(group.topic.clone())),
         (
             "attempts",
-            is_tried.then(|| format!("{most}{}", group.attempts)),
+            is_tried.then(|| format!("{most}{} so far", group.attempts)),
         ),
         ("last failed", group.last_at.map(time)),
         ("next try", group.next_attempt_at.map(due)),

@@ -186,8 +186,8 @@ impl<'a> Scope<'a> {
                 false => format!("the known ones are {}", listed(known.iter())),
             };
             let text = format!(
-                "find consumer or destination {name:?}: {known}. Hint: add a consumer's own \
-                 database as an [[inbox]], or pass it as --store"
+                "find consumer or destination {name:?}: {known}. Hint: check the name. Add a \
+                 consumer's own database as an [[inbox]], or pass it as --store"
             );
             return Err(Problem::new(Exit::NotFound, text));
         }
