@@ -18,7 +18,7 @@ const LOSS_IS_KNOWN: TimeDelta = TimeDelta::days(35);
 /// Checks that are listed as passed when they find nothing.
 const PASSED: [(&str, &str); 4] = [
     ("waiting", "no messages are overdue"),
-    ("dead", "no messages are dead"),
+    ("dead", "no messages are dead at a destination"),
     ("consumers", "no known consumer is behind or failing"),
     ("dead_letters", "no known consumer has dead letters"),
 ];

@@ -61,7 +61,10 @@ impl PostgresStore {
     }
 }
 
-pub(super) fn column<'a, T>(records: &'a [AppendRecord], of: impl Fn(&'a AppendRecord) -> T) -> Vec<T> {
+pub(super) fn column<'a, T>(
+    records: &'a [AppendRecord],
+    of: impl Fn(&'a AppendRecord) -> T,
+) -> Vec<T> {
     records.iter().map(of).collect()
 }
 
