@@ -140,9 +140,7 @@ def dashboard(world: World) -> Iterator[str]:
     page = world.api("overview?fresh=true")
     [row] = page["consumers"]
     yield from fields(NAME, row, running=ledger.count("running"), **counts(world))
-    # The API defines these as null while a consumer reports no backlog, as one without a queue.
-    backlog = {"pending": ledger.count("waiting"), "waiting": ledger.count(*QUEUED)}
-    yield from fields(NAME, row, **(backlog if ledger.is_fed else dict.fromkeys(backlog)))
+    yield from fields(NAME, row, pending=ledger.count("waiting"), waiting=ledger.count(*QUEUED))
     yield from equal("paused", row["paused"], ledger.is_paused)
     yield from verdict(world, page["verdict"]["state"], page["verdict"]["problems"])
     yield from groups(world, world.api("handler-failures?fresh=true")["failures"])
