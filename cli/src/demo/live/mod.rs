@@ -57,14 +57,14 @@ url = "sqlite:@/shipping.db"
 url = "sqlite:@/accounting.db"
 
 [[reconcile]]
-cron = "*/5 * * * *"
+cron = "0 3 * * *"
 destination = "orders"
 broker = true
 inbox = ["sqlite:@/billing.db", "sqlite:@/shipping.db"]
 never_pruned = true
 
 [[reconcile]]
-cron = "*/5 * * * *"
+cron = "0 3 * * *"
 destination = "payments"
 broker = true
 inbox = ["sqlite:@/accounting.db"]
