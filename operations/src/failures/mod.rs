@@ -11,8 +11,8 @@ mod groups;
 use outbox_core::{Admin, InboxAdmin};
 use uuid::Uuid;
 
-use crate::Error;
 use crate::dead::Place;
+use crate::{Error, locks};
 pub(crate) use destination::is_held;
 pub use entry::{Entry, Filter};
 pub use groups::{Failing, Group};
@@ -25,6 +25,7 @@ const PAGE_ROWS: usize = 1_000;
 
 /// A destination in its store, or a consumer in its inbox.
 #[derive(Clone, Copy)]
+#[non_exhaustive]
 pub enum Site<'a> {
     /// The store, and the destination's name.
     Destination(&'a dyn Admin, &'a str),
@@ -38,6 +39,17 @@ impl Site<'_> {
         match self {
             Self::Destination(_, name) => Place::Destination(name.to_owned()),
             Self::Consumer(_, name) => Place::Consumer(name.to_owned()),
+        }
+    }
+
+    /// Awaits a read of its database.
+    ///
+    /// # Errors
+    /// When another session's lock blocks the read.
+    pub async fn unless_blocked<T>(self, read: impl Future<Output = T>) -> Result<T, Error> {
+        match self {
+            Self::Destination(admin, _) => locks::unless_blocked(admin, read).await,
+            Self::Consumer(inbox, _) => locks::unless_blocked(inbox, read).await,
         }
     }
 }

@@ -214,11 +214,7 @@ impl<'a> Scope<'a> {
 impl Target<'_> {
     /// Awaits a read, unless a lock blocks it.
     pub async fn read<T>(self, read: impl Future<Output = Result<T, Error>>) -> Result<T, Problem> {
-        let read = Box::pin(read);
-        Ok(match self.site {
-            Site::Destination(admin, _) => unless_blocked(admin, read).await??,
-            Site::Consumer(inbox, _) => unless_blocked(inbox, read).await??,
-        })
+        Ok(self.site.unless_blocked(Box::pin(read)).await??)
     }
 
     pub fn filter(self, args: &FailureFilter) -> Filter {
