@@ -1,7 +1,7 @@
 //! An operator finds and repairs what fails in a handler.
 
 use super::*;
-use crate::harness::Ran;
+use crate::harness::{Ran, wait_for};
 
 impl Shop {
     pub(super) fn run(&self, line: &str) -> Ran {
@@ -195,10 +195,22 @@ async fn listings_name_the_session_that_blocks_them() {
     let pid: i32 = pid.await.expect("a pid");
     let lock = "lock outbox.message, outbox.inbox_deferred, outbox.inbox_dead";
     tx.execute(lock).await.expect("locked");
-    for command in ["status", "failures", "dead list", "dead letters"] {
+    for command in ["status", "failures"] {
         let ran = shop.run(command);
         let text = format!("{}{}", ran.ended_with(5).stdout, ran.stderr);
         assert!(text.contains(&pid.to_string()), "{command}: {text}");
+    }
+    let waiting = ["list", "letters"].map(|listing| {
+        let running = shop.place.start_logging(&["dead", listing], listing);
+        wait_for("a warning that names the session", || {
+            let log = std::fs::read_to_string(shop.place.path().join(listing)).ok()?;
+            log.find(&format!("pg_terminate_backend({pid})"))
+        });
+        running
+    });
+    tx.rollback().await.expect("unlocked");
+    for running in waiting {
+        running.output().ended_with(0);
     }
 }
 
