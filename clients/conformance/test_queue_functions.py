@@ -103,6 +103,15 @@ def test_only_messages_that_can_run_fill_a_queue_without_a_process(queue: Queue)
 
 
 @both
+def test_fetch_of_many_lanes_keeps_the_order_of_each(queue: Queue) -> None:
+    for key in range(8):
+        queue.append(*(Message(str(key), n) for n in range(key, 96, 8)))
+    fetched = numbers(queue.fetch(96))
+    for key in range(8):
+        assert [n for n in fetched if n % 8 == key] == list(range(key, 96, 8))
+
+
+@both
 def test_fetch_leases_whole_lanes_until_they_are_released(queue: Queue, other: Queue) -> None:
     a, b, c = Message("a", 0), Message("b", 1), Message(None, 2)
     for one in (a, b, c):

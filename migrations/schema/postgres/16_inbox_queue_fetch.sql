@@ -182,9 +182,10 @@ begin
     end loop;
     -- Another process may have committed its lease, and so unlocked its lanes, during the scan.
     if tids <> '{}' then
-        select coalesce(array_agg(t.tid), '{}'), coalesce(array_agg(distinct t.lane), '{}')
+        -- From version 16 on, DISTINCT sorts the input of every aggregate that has no order of its own.
+        select coalesce(array_agg(t.tid order by t.n), '{}'), coalesce(array_agg(distinct t.lane), '{}')
           into tids, lanes
-          from (select unnest(tids), unnest(lanes)) t (tid, lane)
+          from (select generate_series(1, cardinality(tids)), unnest(tids), unnest(lanes)) t (n, tid, lane)
          where t.lane not in (select s.lane from {schema}.inbox_leased(p_consumer, p_run, moment) s);
     end if;
 end
