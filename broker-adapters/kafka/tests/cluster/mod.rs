@@ -134,7 +134,9 @@ impl Load {
     async fn advances(&self) {
         let first = std::cell::OnceCell::new();
         let has_advanced = |sent: usize| sent >= *first.get_or_init(|| sent) + 200;
-        self.relay.until(|now| has_advanced(now.sent)).await;
+        let advanced = timeout(TIMEOUT, self.relay.until(|now| has_advanced(now.sent))).await;
+        assert!(!self.task.is_finished(), "{} has failed", self.topic);
+        assert!(advanced.is_ok(), "{} has stalled", self.topic);
     }
 
     async fn finish(self, nodes: &Nodes, once: bool) {
@@ -148,15 +150,26 @@ impl Load {
 #[test]
 fn a_cluster_loses_its_leader_again_and_again_and_no_message() {
     let kills = std::env::var("OUTBOX_KILLS").map_or(3, |kills| kills.parse().expect("a number"));
+    for _ in (0..kills).step_by(3) {
+        survives([None; 3]);
+    }
+}
+
+#[test]
+fn long_cluster_restarts_each_node_in_turn() {
+    survives([0, 1, 2].map(Some));
+}
+
+/// Stops each given node, or kills the leader, and restarts it. More restarts would not fit into a
+/// test's time limit.
+fn survives(restarts: [Option<usize>; 3]) {
     GROUND.run_alone(async |_: &Kafka<false>| {
         let mut nodes = Nodes::start(&[]);
         let plain = Load::start(&nodes, "plain", false).await;
         let once = Load::start(&nodes, "once", true).await;
         let advance = async || tokio::join!(plain.advances(), once.advances());
         advance().await;
-        let kills = std::iter::repeat_n(None, kills);
-        // Then a rolling restart.
-        for stopped in kills.chain([0, 1, 2].map(Some)) {
+        for stopped in restarts {
             let node = stopped.unwrap_or_else(|| nodes.partitions("plain")[0].0 as usize - 1);
             let node = &mut nodes.cluster.nodes[node];
             let ended = block_in_place(|| match stopped {
