@@ -14,8 +14,7 @@ TIMEOUT_SECONDS = int(os.environ.get("OUTBOX_TEST_TIMEOUT_SECONDS", 120))
 SAVED = "OUTBOX_TEST_SAVED_"
 # The proxy variables that the test runner has cleared, for commands that download packages.
 DOWNLOADS = {name[len(SAVED) :]: os.environ[name] for name in os.environ if name.startswith(SAVED)}
-# All workers of one run of pytest have the same.
-RUN_ID = os.environ.get("PYTEST_XDIST_TESTRUNUID", uuid.uuid4().hex)
+OUTPUTS = {"go": "build", "java": "target", "python": ".venv", "typescript": "dist"}
 
 
 def variable(name):
@@ -50,18 +49,29 @@ def run(*command, cwd=None, **variables):
     return done.stdout
 
 
+def sources(package):
+    """Lists the files that a package is built from, each with the time of its last change."""
+    listing = ["git", "ls-files", "--cached", "--others", "--exclude-standard"]
+    names = run(*listing, package, "schema*.sql", cwd=CLIENTS).splitlines()
+    files = (CLIENTS / name for name in sorted(names))
+    return "".join(f"{file} {file.stat().st_mtime_ns}\n" for file in files if file.exists())
+
+
 def check(package, *arguments, unless_built=False):
     """Runs a package's `check` script, which also builds it. Workers take turns."""
     stamp = CLIENTS / f"conformance/.venv/{package.name}.built"
     with stamp.open("a") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        if not (unless_built and stamp.read_text() == RUN_ID):
+        current = sources(package)
+        is_built = stamp.read_text() == current and (package / OUTPUTS[package.name]).exists()
+        if not (unless_built and is_built):
+            stamp.write_text("")
             run(package / "check", *arguments, cwd=package, **DOWNLOADS)
-            stamp.write_text(RUN_ID)
+            stamp.write_text(current)
 
 
 def build(package):
-    """Builds once in a run. A second build would replace files that another worker is using."""
+    """Builds only after a change. A build replaces files that another worker may be using."""
     check(package, "build", unless_built=True)
 
 
