@@ -103,7 +103,9 @@ def running(example: Path, binary: Path, **variables: str) -> Iterator[tuple[Pro
         reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         reserved.bind(("127.0.0.1", 0))
         port = reserved.getsockname()[1]
-        variables |= {"PORT": str(port), "PATH": f"{binary.parent}:{os.environ['PATH']}"}
+        # Cargo's directory may also have a test program named `node`.
+        Path(directory, "outbox").symlink_to(binary)
+        variables |= {"PORT": str(port), "PATH": f"{directory}:{os.environ['PATH']}"}
         command = [ROOT / "examples/run", "--no-install", example]
         shop = Process(command, Path(directory), variables)
         try:
