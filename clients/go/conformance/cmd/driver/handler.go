@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -56,7 +57,14 @@ func onPostgres[Session pgxSession](tx Session) transaction {
 func onMySQL[Session sqlSession](tx Session) transaction {
 	return transaction{
 		apply: func(ctx context.Context, args ...any) (result string, err error) {
-			err = tx.QueryRowContext(ctx, "select apply(?, ?, ?, ?, ?, ?, ?)", args...).Scan(&result)
+			// A prepared call of a function can fail with error 1615 while other tests create routines.
+			literals := make([]string, len(args))
+			for i, arg := range args {
+				if literals[i], err = mysqlLiteral(arg); err != nil {
+					return "", err
+				}
+			}
+			err = tx.QueryRowContext(ctx, "select apply("+strings.Join(literals, ", ")+")").Scan(&result)
 			return result, err
 		},
 		exec: func(ctx context.Context, statement string, args ...any) error {
@@ -65,6 +73,21 @@ func onMySQL[Session sqlSession](tx Session) transaction {
 		},
 		placeholder: "?",
 	}
+}
+
+func mysqlLiteral(arg any) (string, error) {
+	value, err := driver.DefaultParameterConverter.ConvertValue(arg)
+	switch value := value.(type) {
+	case string:
+		return fmt.Sprintf("_utf8mb4 x'%x'", value), nil
+	case []byte:
+		if value != nil {
+			return fmt.Sprintf("x'%x'", value), nil
+		}
+	case int64, bool:
+		return fmt.Sprint(value), nil
+	}
+	return "null", err
 }
 
 // prepare prints the message's lines, and does the steps in its payload.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use commitsend::{HandlerError, Record, Uuid, record_id};
 use rustix::process::{Signal, getpid, kill_process};
-use sqlx::{AssertSqlSafe, Executor, MySql, Pool, Postgres, Transaction};
+use sqlx::{AssertSqlSafe, Executor, MySql, Pool, Postgres, Row, Transaction};
 use tokio::time::sleep;
 
 /// The handler's statements.
@@ -23,7 +23,7 @@ pub trait Effects: Send + 'static {
 }
 
 macro_rules! effects {
-    ($database:ty, $apply:literal, $mistake:literal, $persistent:literal) => {
+    ($database:ty, $apply:literal $(then $unprepared:literal)?, $mistake:literal, $persistent:literal) => {
         impl Effects for Pool<$database> {
             /// Behind a pooler, sqlx needs a transaction even for one statement.
             async fn apply(&mut self, record: &Record, attempt: i32) -> sqlx::Result<String> {
@@ -43,7 +43,7 @@ macro_rules! effects {
 
         impl Effects for Transaction<'static, $database> {
             async fn apply(&mut self, record: &Record, attempt: i32) -> sqlx::Result<String> {
-                let query = sqlx::query_scalar($apply)
+                let query = sqlx::query($apply)
                     .persistent($persistent)
                     .bind(record_id(record).to_string())
                     .bind(&*record.partition.topic)
@@ -52,7 +52,11 @@ macro_rules! effects {
                     .bind(attempt)
                     .bind(record.is_tombstone())
                     .bind(record.headers.get("x").map(|x| x.replace('\0', "")));
-                query.fetch_one(&mut **self).await
+                $(
+                    self.execute(query).await?;
+                    let query = $unprepared;
+                )?
+                self.fetch_one(query).await?.try_get(0)
             }
 
             async fn run(&mut self, sql: &str) -> sqlx::Result<()> {
@@ -74,9 +78,12 @@ effects!(
     "select $3::integer",
     false
 );
+// A prepared call of a function can fail with error 1615 while other tests create routines.
 effects!(
     MySql,
-    "select cast(apply(?, ?, ?, ?, ?, ?, ?) as char)",
+    "set @id = ?, @topic = ?, @key = cast(? as binary), @payload = cast(? as binary), @attempt = ?,
+         @tombstone = ?, @x = ?"
+        then "select cast(apply(@id, @topic, @key, @payload, @attempt, @tombstone, @x) as char)",
     "select ?",
     true
 );
