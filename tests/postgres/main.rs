@@ -11,6 +11,8 @@ mod consumers;
 mod copies;
 mod counting;
 mod dba;
+#[cfg(feature = "docker")]
+mod docker;
 mod doctor;
 mod doctor_server;
 mod dump;
