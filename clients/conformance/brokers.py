@@ -125,6 +125,10 @@ class Kafka:
 
     def delete_group(self, group):
         """Waits until a group has no members, and deletes it with its offsets."""
+        # A new cluster has no coordinator yet. The consumer waits for one, but the admin client
+        # stops asking after a few tries, and then times out.
+        with contextlib.closing(Consumer(self.config | {"group.id": group})) as client:
+            client.committed([TopicPartition(self.source, 0)], TIMEOUT_SECONDS)
 
         def is_deleted():
             try:
