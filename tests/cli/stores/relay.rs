@@ -409,6 +409,7 @@ fn once_reports_a_backlog_and_releases_its_leases() {
         rig.send("a");
         let ran = rig.run("relay --once");
         assert!(ran.ended_with(0).stdout.contains("1 dead"), "{ran:?}");
+        assert!(ran.stderr.contains("`outbox failures`"), "{ran:?}");
         // It has the dead message's key, so it is parked.
         rig.send("a");
         let ran = rig.run("relay --once");
@@ -416,6 +417,7 @@ fn once_reports_a_backlog_and_releases_its_leases() {
             ran.ended_with(BACKLOG).stdout.contains("a backlog remains"),
             "{ran:?}"
         );
+        assert!(ran.stderr.contains("`outbox status`"), "{ran:?}");
         assert_eq!(rig.destination("a")["owner"], Value::Null);
 
         rig.run("destination pause hook --store a").ended_with(0);

@@ -76,6 +76,9 @@ pub async fn run(
     (timeout(limits.left().unwrap_or(Duration::MAX), flush).await).ok();
     let summary = summary.map_err(|problem| hints::in_problem(problem, settings))?;
     output.emit(&summary, Summary::human)?;
+    if let Some(hint) = summary.hint() {
+        output.note(hint);
+    }
     match limits.shutdown.is_cancelled() {
         true => Err(signals::interrupted()),
         false => Ok(summary.exit()),

@@ -191,6 +191,14 @@ impl Summary {
         (failed.or(self.discovery_exit).or(backlog)).unwrap_or(Exit::Ok)
     }
 
+    /// Returns where to find the cause, if the run has left a backlog or dead messages.
+    pub fn hint(&self) -> Option<&'static str> {
+        let has_dead = self.stores.iter().any(|store| store.kept.dead > 0);
+        (self.backlog || has_dead).then_some(
+            "Hint: `outbox status` shows why messages wait, and `outbox failures` their errors",
+        )
+    }
+
     pub fn human(&self) -> String {
         let plural = if self.sent == 1 { "" } else { "s" };
         let mut first = format!("sent {} message{plural}", self.sent);
