@@ -12,7 +12,7 @@ use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 #[derive(Debug, thiserror::Error)]
 #[error(
     "the receiver is on this machine or in a private network. Hint: if that is intended, set \
-     allow_private = true"
+     allow_private = true in the destination's options, or append ?allow_private=true to its URL"
 )]
 pub struct Private;
 
