@@ -31,15 +31,7 @@ pub fn root() -> &'static Path {
 pub fn cargo<I: IntoIterator<Item = S>, S: AsRef<OsStr>>(arguments: I) -> Command {
     let mut command = Command::new(program());
     command.args(arguments).current_dir(root());
-    // Cargo sets these variables for xtask itself. Some build scripts watch them, and would rebuild
-    // the TLS libraries.
-    for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("CARGO_PKG_")
-            || name.to_string_lossy().starts_with("CARGO_MANIFEST_")
-        {
-            command.env_remove(name);
-        }
-    }
+    without_package_variables(&mut command);
     with_installed_openssl(&mut command);
     with_huge_pages(&mut command);
     if command.get_args().all(|argument| argument != "--release") {
@@ -49,6 +41,18 @@ pub fn cargo<I: IntoIterator<Item = S>, S: AsRef<OsStr>>(arguments: I) -> Comman
     // each edit turn it back on with `INCREMENTAL`.
     command.env("CARGO_BUILD_INCREMENTAL", "false");
     command
+}
+
+/// Removes the variables that Cargo sets for xtask itself. Some build scripts watch them, so a
+/// Cargo that inherits them rebuilds the TLS libraries, and so does the next one that does not.
+pub fn without_package_variables(command: &mut Command) {
+    for (name, _) in std::env::vars_os() {
+        if name.to_string_lossy().starts_with("CARGO_PKG_")
+            || name.to_string_lossy().starts_with("CARGO_MANIFEST_")
+        {
+            command.env_remove(name);
+        }
+    }
 }
 
 /// Returns Cargo's description of the packages of the workspace in `source`.

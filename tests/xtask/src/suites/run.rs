@@ -108,6 +108,8 @@ impl Run<'_> {
     /// Returns a command with the environment of the suite's tests.
     pub(super) fn command(&self, program: &Path) -> Command {
         let (mut command, seed) = (Command::new(program), self.options.seed);
+        // Some tests run Cargo in the same target directory.
+        cargo::without_package_variables(&mut command);
         isolate(&mut command)
             .envs(&self.suite.env)
             .envs(self.options.env.iter().copied())
