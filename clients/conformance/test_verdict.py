@@ -56,6 +56,9 @@ class Operator:
         assert done.returncode == code, done.stdout + done.stderr
         return done.stdout if "--json" in line else done.stdout + done.stderr
 
+    def start(self, line: str) -> Process:
+        return self.spawn(variable("OUTBOX_TEST_BINARY"), *line.split())
+
     def problems(self, check: str) -> str:
         found = json.loads(self.run("status --json"))["problems"]
         return "\n".join(f"{p['text']} {p['cure']}" for p in found if p["check"] == check)
@@ -190,9 +193,9 @@ def test_reconcile_expects_only_later_messages_in_another_kind_of_broker(
     assert reconcile(1)[:2] == (1, 2)
 
 
-@pytest.mark.parametrize("table, code", [("message", 5), ("timer", 0), ("inbox_deferred", 0)])
+@pytest.mark.parametrize("table", ["message", "timer", "inbox_deferred"])
 def test_diagnostics_name_the_session_that_a_migration_waits_for(
-    db: Db, operator: Operator, table: str, code: int
+    db: Db, operator: Operator, table: str
 ) -> None:
     operator.deliver()
     is_waiting = "state regexp 'lock'" if isinstance(db, MySql) else "wait_event_type = 'Lock'"
@@ -202,11 +205,22 @@ def test_diagnostics_name_the_session_that_a_migration_waits_for(
         pool.submit(execute, db, f"alter table outbox.{table} {change}")
         until(lambda: db.sessions(is_waiting), "the migration waits")
         assert repair in operator.run("doctor", code=1)
-        assert repair in operator.run("status", code)
-        reconcile = operator.spawn(variable("OUTBOX_TEST_BINARY"), "reconcile", "--since=1h")
+        status, reconcile = operator.start("status"), operator.start("reconcile --since=1h")
+        until(lambda: repair in status.output(), "status names the session")
         if table != "timer":
             reconcile.until(lambda: repair in reconcile.output(), "reconcile names the session")
+    assert status.exit_code() == 0, status.output()
     assert reconcile.exit_code() == 0, reconcile.output()
+
+
+@pytest.mark.parametrize("line", ["status", "config check --connect"])
+def test_released_commands_wait_for_a_lock(db: Db, operator: Operator, line: str) -> None:
+    operator.deliver()
+    mode = "write" if isinstance(db, MySql) else ""
+    with holding(db, f"lock table outbox.destination {mode}") as repair:
+        command = operator.start(line)
+        command.until(lambda: repair in command.output(), "it names the session")
+    assert command.exit_code() == 0, command.output()
 
 
 def test_login_without_monitoring_privileges_sees_the_lock(db: Db, operator: Operator) -> None:
@@ -218,7 +232,7 @@ def test_login_without_monitoring_privileges_sees_the_lock(db: Db, operator: Ope
             db.execute(f"grant all on all {objects} in schema outbox to outbox_writer")
         mode, words = "", "pg_terminate_backend"
     with holding(db, f"lock table outbox.message {mode}"):
-        assert words in operator.run(f"status --store {db.consumer_url}", code=5)
+        assert words in operator.run(f"doctor --store {db.consumer_url}", code=1)
 
 
 def test_doctor_names_the_holder_of_a_row_and_not_its_victims(db: Db, operator: Operator) -> None:

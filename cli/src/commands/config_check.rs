@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use outbox_operations::difference::{self, Difference};
-use outbox_operations::locks::unless_blocked;
+use outbox_operations::locks::despite_locks;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -295,9 +295,9 @@ async fn connect_store(settings: &Settings) -> (Result<(), Problem>, Option<Vec<
         };
         (checked, differences.ok())
     };
-    let read = unless_blocked(&*store.admin, read).await;
+    let read = despite_locks(&*store.admin, read, |text| tracing::warn!("{text}")).await;
     store.store.close().await;
-    read.unwrap_or_else(|blocked| (Err(blocked.into()), None))
+    read
 }
 
 fn awaits_creation(settings: &Settings) -> bool {

@@ -11,7 +11,7 @@ use outbox_core::{
     Tally, TimerSummary,
 };
 use outbox_operations::Brokers;
-use outbox_operations::locks::unless_blocked;
+use outbox_operations::locks::{despite_locks, unless_blocked};
 use outbox_operations::status::{Overview, overview_with};
 use outbox_operations::verdict::{
     Check, Observed, ObservedInbox, Retrying, State, judge, observe_reading,
@@ -133,7 +133,8 @@ pub(super) async fn report(
     brokers: &dyn Brokers,
     inboxes: impl Future<Output = Vec<ObservedInbox>>,
 ) -> Result<Report, Problem> {
-    let mut overview = unless_blocked(admin, overview_with(admin, counting)).await??;
+    let overview = overview_with(admin, counting);
+    let mut overview = despite_locks(admin, overview, |text| tracing::warn!("{text}")).await?;
     let reading = Reading::new(overview.status.clone(), overview.tallies.clone());
     let (examined, observed) = tokio::join!(examine(admin, settings, brokers), async {
         observe_reading(admin, Ok(reading), inboxes.await).await
