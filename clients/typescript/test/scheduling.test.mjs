@@ -1,11 +1,9 @@
 // The consumer's decisions that need no server.
 import assert from "node:assert/strict";
-import { performance } from "node:perf_hooks";
 import { it } from "node:test";
 import { PermanentError, RetryAfterError, UnknownTypeError } from "commitsend";
 import { Completer } from "../dist/consumer/completer.js";
 import { classify } from "../dist/consumer/failure.js";
-import { Queue } from "../dist/consumer/queue.js";
 import { Ready } from "../dist/consumer/ready.js";
 import { Traffic } from "../dist/consumer/traffic.js";
 import { Window } from "../dist/consumer/window.js";
@@ -83,29 +81,6 @@ it("a batch that is nearly full divides no lane", () => {
   assert.deepEqual(taken(250, 6), [250, 6]);
   assert.deepEqual(taken(200, 100), [200, 56]);
   assert.deepEqual(taken(300), [256]);
-});
-
-it("batches that have caught up fetch less often while they hold many lanes", async (test) => {
-  test.mock.method(performance, "now", () => 0);
-  for (const [batchSize, rows, lanes, expected] of [
-    [256, 1000, 1000, 100],
-    [256, 1000, 4000, 200],
-    [256, 1000, 10, 0],
-    [256, 2048, 2048, 0],
-    [1, 1000, 1000, 0],
-  ]) {
-    const store = { hasQueue: true, fetch: () => Array(rows) };
-    const settings = { batchSize, transactional: true };
-    const state = { settings, store, status: {}, stopping: {}, inTime: (result) => result };
-    const byName = new Map(Array(lanes).fill({ createdAt: 0 }).entries());
-    const scheduler = {
-      fromQueue: { byName, bytes: 0 },
-      fromBroker: {},
-      window: { room: () => 2048 },
-      submitDeferred() {},
-    };
-    assert.equal(await new Queue(state, scheduler, () => {}).read(), expected);
-  }
 });
 
 it("handlers that finish together share a claim, unless their attempts differ", async () => {

@@ -12,9 +12,6 @@ const RENEW_MS = 1000;
 /** A fetch's cost grows with the held lanes. One that adds few rows to many waits this long. */
 const TOP_UP_PAUSE_MS = 25;
 const LANES_PER_TOP_UP_ROW = 4;
-/** Batches hold thousands of lanes. Once they have caught up, a fetch waits this long for each. */
-const PAUSE_PER_LANE_MS = 0.1;
-const MANY_LANES = TOP_UP_PAUSE_MS / PAUSE_PER_LANE_MS;
 /** What one call of `inbox_due` can return. */
 const DUE_ROWS = 256;
 
@@ -30,8 +27,6 @@ export class Queue<Tx> {
   private wakeAt = -Infinity;
   /** Whether the last fetch returned so many rows that more probably wait. */
   private eager = true;
-  /** Whether the last fetch returned fewer rows than it asked for. */
-  private caughtUp = false;
   private mayHoldLeases = false;
 
   constructor(
@@ -118,7 +113,6 @@ export class Queue<Tx> {
     scheduler.submitDeferred(jobs, laneRows);
     [this.beganAt, this.fetchedAt] = [beganAt, performance.now()];
     if (jobs.length > 0) this.traffic.record(this.fetchedAt);
-    this.caughtUp = jobs.length < room;
     if (room > 0) this.eager = jobs.length * 4 >= room;
     // What was given back may still be there when a worker becomes free.
     else if (scheduler.stalled) this.eager = true;
@@ -140,11 +134,7 @@ export class Queue<Tx> {
   }
 
   private pauseForHeldLanes(room: number): number {
-    const lanes = this.scheduler.fromQueue.byName.size;
-    if (this.caughtUp && this.state.settings.batchSize > 1 && lanes >= MANY_LANES) {
-      return Math.min(lanes * PAUSE_PER_LANE_MS, MAX_PAUSE_MS);
-    }
-    if (room * LANES_PER_TOP_UP_ROW >= lanes) return 0;
+    if (room * LANES_PER_TOP_UP_ROW >= this.scheduler.fromQueue.byName.size) return 0;
     // While the connections limit the rate, a few more handlers would only wait for them too.
     return this.state.connections.waitingWorkers > room ? MAX_PAUSE_MS : TOP_UP_PAUSE_MS;
   }
