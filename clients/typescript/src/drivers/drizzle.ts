@@ -20,8 +20,17 @@ export const driver: OwnDriver<object> = {
     return isMySql(db) ? "mysql" : "postgresql";
   },
   query,
-  transaction: (db, work, { isolation }) =>
-    (db as Internals).transaction(work, isolation && { isolationLevel: isolation }),
+  transaction(db, work, { isolation }) {
+    if (!isolation || !isMySql(db)) {
+      return (db as Internals).transaction(work, isolation && { isolationLevel: isolation });
+    }
+    // Drizzle 0.30 sends invalid SQL for a level on MySQL, and a level cannot change after BEGIN.
+    return (db as Internals).transaction(async (tx) => {
+      const restart = ["rollback", `set transaction isolation level ${isolation}`, "begin"];
+      for (const text of restart) await query(tx, plain(text));
+      return await work(tx);
+    });
+  },
   async session(db, work) {
     if (isMySql(db)) return await session(clientOf(db), work);
     await work((script) => query(db, plain(script))).catch((error: unknown) => {
