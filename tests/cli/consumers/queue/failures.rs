@@ -195,15 +195,14 @@ async fn listings_name_the_session_that_blocks_them() {
     let pid: i32 = pid.await.expect("a pid");
     let lock = "lock outbox.message, outbox.inbox_deferred, outbox.inbox_dead";
     tx.execute(lock).await.expect("locked");
-    for command in ["status", "failures"] {
-        let ran = shop.run(command);
-        let text = format!("{}{}", ran.ended_with(5).stdout, ran.stderr);
-        assert!(text.contains(&pid.to_string()), "{command}: {text}");
-    }
-    let waiting = ["list", "letters"].map(|listing| {
-        let running = shop.place.start_logging(&["dead", listing], listing);
+    let ran = shop.run("failures");
+    let text = format!("{}{}", ran.ended_with(5).stdout, ran.stderr);
+    assert!(text.contains(&pid.to_string()), "{text}");
+    let waiting = ["status", "dead list", "dead letters"].map(|line| {
+        let words = Vec::from_iter(line.split(' '));
+        let running = shop.place.start_logging(&words, line);
         wait_for("a warning that names the session", || {
-            let log = std::fs::read_to_string(shop.place.path().join(listing)).ok()?;
+            let log = std::fs::read_to_string(shop.place.path().join(line)).ok()?;
             log.find(&format!("pg_terminate_backend({pid})"))
         });
         running
