@@ -18,8 +18,9 @@ use crate::config::{DestinationSettings, InboxTarget};
 use crate::exit::{Exit, Problem};
 use crate::traces::traced;
 
-/// Timeout of a broker's check.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a broker may take when the user tests a setup. A first connection can include DNS, TLS
+/// and a token.
+pub const SETUP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Stores that can publish to a destination at the same time, each with its own connections.
 const SHARED_INSTANCES: usize = 16;
@@ -115,17 +116,17 @@ async fn open_checked(
 /// # Errors
 /// [`Exit::Unreachable`] if the broker does not respond or its log is corrupt. [`Exit::Config`] if
 /// another kind of server responds.
-pub async fn check(destination: &DestinationSettings) -> Result<(), Problem> {
+pub async fn check(destination: &DestinationSettings, timeout: Duration) -> Result<(), Problem> {
     // A registry's subjects can be checked only by name.
     let address = destination.address();
     match address.is_ok_and(|address| address.option("schema_registry").is_some()) {
-        true => check_within(&destination.expecting_listed(), CHECK_TIMEOUT).await,
-        false => check_within(destination, CHECK_TIMEOUT).await,
+        true => check_exactly(&destination.expecting_listed(), timeout).await,
+        false => check_exactly(destination, timeout).await,
     }
 }
 
-/// Like [`check`], with another timeout.
-pub async fn check_within(
+/// Like [`check`], but only for the topics that `destination` expects.
+pub async fn check_exactly(
     destination: &DestinationSettings,
     timeout: Duration,
 ) -> Result<(), Problem> {

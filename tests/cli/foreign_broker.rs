@@ -3,6 +3,7 @@
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::thread;
+use std::time::Duration;
 
 use crate::harness::{Place, wait_for};
 
@@ -14,12 +15,13 @@ const VERSIONS: &[u8] = &[0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 9];
 /// no tagged fields, because it ignores those it does not know.
 const PRODUCED: &[u8] = &[0, 1, 0, 0, 0, 0, 0];
 
-/// Serves until this process ends.
-fn foreign() -> io::Result<SocketAddr> {
+/// Serves until this process ends. Each connection first waits for `delay`.
+fn foreign(delay: Duration) -> io::Result<SocketAddr> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let address = listener.local_addr()?;
     thread::spawn(move || {
         for stream in listener.incoming().flatten() {
+            thread::sleep(delay);
             // Ends with an error when the client closes.
             let _ = serve(stream);
         }
@@ -55,7 +57,7 @@ fn place(broker: SocketAddr, more: &str) -> Place {
 
 #[test]
 fn a_foreign_broker_is_a_mistake_in_the_configuration() {
-    let broker = foreign().expect("listens");
+    let broker = foreign(Duration::ZERO).expect("listens");
     for more in ["", "exactly_once = true"] {
         place(broker, more)
             .run(&["relay"])
@@ -64,6 +66,14 @@ fn a_foreign_broker_is_a_mistake_in_the_configuration() {
             .complained("it is not the bundled log broker")
             .complained("Hint: ");
     }
+}
+
+#[test]
+fn config_check_waits_for_a_slow_first_connection() {
+    let broker = foreign(Duration::from_millis(2500)).expect("listens");
+    let check = place(broker, "").run(&["config", "check", "--connect"]);
+    let report = &check.ended_with(3).stdout;
+    assert!(report.contains("not the bundled log broker"), "{report}");
 }
 
 #[test]

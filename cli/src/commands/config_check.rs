@@ -267,7 +267,8 @@ async fn connect(settings: &Settings) -> (Exit, Vec<Connection>, Option<Vec<Diff
     }
     for destination in &settings.destinations {
         let name = destination.destination.name.clone();
-        asked.push((name, brokers::check(destination).await));
+        let checked = brokers::check(destination, brokers::SETUP_TIMEOUT).await;
+        asked.push((name, checked));
     }
     let exits = asked.iter().filter_map(|(_, answer)| answer.as_ref().err());
     let exit = exits.map(|problem| problem.exit).next();

@@ -1,6 +1,7 @@
 //! The configured destinations and their brokers, in the form that operations take them.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use outbox_broker_adapters::{Address, ConnectError, endpoint};
@@ -12,6 +13,9 @@ use crate::brokers;
 use crate::config::{DestinationSettings, Settings};
 use crate::exit::{Exit, Problem};
 use crate::store::InboxAddress;
+
+/// Timeout of a broker's check. It is short, because a report must not wait for a silent broker.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the destinations of `settings`.
 pub(super) fn configuration(settings: &Settings) -> Configuration {
@@ -25,7 +29,7 @@ pub(super) fn configuration(settings: &Settings) -> Configuration {
 #[async_trait]
 impl Brokers for Settings {
     async fn check(&self, destination: &str) -> Result<(), BrokerError> {
-        brokers::check(find(self, destination)?)
+        brokers::check(find(self, destination)?, CHECK_TIMEOUT)
             .await
             .map_err(classified)
     }

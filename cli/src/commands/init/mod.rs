@@ -9,8 +9,6 @@ mod roles;
 mod test_message;
 mod topics;
 
-use std::time::Duration;
-
 use outbox_core::{Admin, Destination, Finding};
 use outbox_operations::difference;
 
@@ -25,9 +23,6 @@ use crate::store::{Backend, IfMissing, backend, is_mysql};
 use file::Plan;
 use report::Report;
 use roles::Roles;
-
-/// How long a broker may take to respond. A first connection can include DNS, TLS and a token.
-const BROKER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs the command.
 pub async fn run(args: &Init, output: Output) -> Result<Exit, Problem> {
@@ -130,7 +125,7 @@ async fn check_brokers(settings: &Settings) -> Result<(), Problem> {
         match destination.has_own_inbox() {
             // Its queue comes with the schema.
             true => brokers::check_kind(destination).await?,
-            false => brokers::check_within(destination, BROKER_TIMEOUT).await?,
+            false => brokers::check_exactly(destination, brokers::SETUP_TIMEOUT).await?,
         }
     }
     Ok(())
@@ -143,7 +138,7 @@ async fn missing_topics(settings: &Settings) -> Vec<String> {
         let patterns = destination.destination.patterns.iter();
         for topic in patterns.map(|p| p.as_str()).filter(|p| !p.contains('*')) {
             let expecting = destination.expecting(topic);
-            if let Err(problem) = brokers::check_within(&expecting, BROKER_TIMEOUT).await {
+            if let Err(problem) = brokers::check_exactly(&expecting, brokers::SETUP_TIMEOUT).await {
                 let cause = problem.text.split_once(": ").map(|(_, cause)| cause);
                 let cause = cause.unwrap_or(&problem.text);
                 warnings.push(format!("messages of topic {topic:?} will wait: {cause}"));
