@@ -147,8 +147,8 @@ func beginAndScan(
 	}
 	beginner.BeginTx(options)
 	batch.Queue(first.SQL, first.Args...).QueryRow(func(row pgx.Row) error { return row.Scan(dest) })
-	results := conn.SendBatch(ctx, batch)
-	if err := results.Close(); err != nil {
+	results, err := runBatch(ctx, conn, batch)
+	if err != nil {
 		return nil, err
 	}
 	return results.(interface{ Tx() pgx.Tx }).Tx(), nil
@@ -173,7 +173,7 @@ func (d poolDriver) call(
 		return rows.Err()
 	})
 	batch.Queue("commit")
-	err = conn.SendBatch(ctx, batch).Close()
+	_, err = runBatch(ctx, conn.Conn.Conn(), batch)
 	conn.release(err == nil)
 	return err
 }
