@@ -118,6 +118,8 @@ impl<'a> Supervisor<'a> {
             ended = self.lead(shutdown, is_over, &mut beats) => ended,
         };
         self.leave().await;
+        let grace = self.relay.options.shutdown_grace;
+        self.commons.polls.finish(grace).await;
         let situation = Situation {
             phase,
             ..self.situation()

@@ -90,6 +90,19 @@ async fn late_commit_does_not_wait_for_the_long_poll() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn stopping_relay_waits_up_to_a_second_for_its_long_poll() {
+    for (long_poll, unfinished) in [(LongPoll::Works, 0), (LongPoll::Hangs, 1)] {
+        let (bed, relay) = start(long_poll, &["d"]).await;
+        pass(1_200 * MS).await;
+        let began = Instant::now();
+        relay.stop().await;
+        assert!(began.elapsed() <= 1_100 * MS, "{:?}", began.elapsed());
+        let tables = bed.store.tables();
+        assert_eq!(tables.long_polls - tables.long_polls_ended, unfinished);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn steady_traffic_needs_no_long_poll() {
     let (bed, relay) = start(LongPoll::Works, &["d"]).await;
     for _ in 0..500 {

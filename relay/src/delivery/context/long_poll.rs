@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use outbox_core::{Class, Seq, Store, StoreError};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
 
@@ -12,6 +12,9 @@ use crate::logger;
 use crate::runtime::timeout::bounded_by;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A store's long poll ends sooner than this.
+const DURATION_MAX: Duration = Duration::from_secs(1);
 
 /// How long the relay only polls after an outage, and after the store has declined.
 const RETRY_AFTER_OUTAGE: Duration = Duration::from_secs(5);
@@ -53,6 +56,14 @@ impl LongPoll {
             let call =
                 async move { bounded_by(TIMEOUT, "long poll", store.long_poll(after, step)).await };
             self.running = Some(AbortOnDropHandle::new(tokio::spawn(call.in_current_span())));
+        }
+    }
+
+    /// Lets the running long poll end, within `limit`. PostgreSQL logs a FATAL error if its client
+    /// has gone by then.
+    pub async fn finish(&mut self, limit: Duration) {
+        if let Some(running) = self.running.take() {
+            timeout(limit.min(DURATION_MAX), running).await.ok();
         }
     }
 

@@ -46,6 +46,11 @@ impl Polls {
         }
     }
 
+    /// See [`LongPoll::finish`]. Call it once no destination polls any more.
+    pub(crate) async fn finish(&self, limit: Duration) {
+        self.queue.lock().await.finish(limit).await;
+    }
+
     fn schedule(&self) -> MutexGuard<'_, Schedule> {
         // Plain data: a panic elsewhere leaves nothing half-done in it.
         self.schedule.lock().unwrap_or_else(PoisonError::into_inner)

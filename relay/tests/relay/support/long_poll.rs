@@ -33,7 +33,7 @@ impl LongPoll {
     ) -> Result<Option<bool>, StoreError> {
         store.check().await?;
         store.tables().long_polls += 1;
-        match self {
+        let ended = match self {
             Self::Unsupported => Ok(None),
             Self::Works => {
                 let mut newest = store.tables().newest_commit.subscribe();
@@ -49,6 +49,8 @@ impl LongPoll {
             Self::Spurious => Ok(Some(true)),
             Self::Hangs => std::future::pending().await,
             Self::Fails => Err(StoreError::Outage("the connection broke".into())),
-        }
+        };
+        store.tables().long_polls_ended += 1;
+        ended
     }
 }

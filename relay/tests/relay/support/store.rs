@@ -60,6 +60,7 @@ pub struct Tables {
     pub calls: u64,
     pub long_poll: LongPoll,
     pub long_polls: u64,
+    pub long_polls_ended: u64,
     pub newest_commit: watch::Sender<Seq>,
     pub settles: u64,
     pub most_rows: usize,
