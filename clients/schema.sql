@@ -201,7 +201,7 @@ begin
            '27:728aa6f7bee96789648ecc982f896e613f40c986cb96b1575a436ed83d570a0f595dc9382dcc2668545b1053e444e2f8',
            '28:757d907ed052748ed1638f78f0ffa6e2f4c5eb462317026a926a3ddd651a71e4acdbd3b52d667fcf10f5fc9e7a0043ed',
            '29:91b6d49250da17e98b1b4b291bec02661d28c18165eb0fe064ad87648369a22cd20212d46d321a4380785c583e692218',
-           '30:5a9fa1ca7b464cd390e380670e62d706d0dde90d2162ced020eebe6185b8dad07c93bbe7f5d20e6d127722cfc905c527',
+           '30:65035a327b9c0f1ea8f6626e4eb5ac75e32401e899423a2f83162cc06eb99c6e619c26440d56d51942d48ce0c121bb65',
            '2:304b7fd947b8691b0b26c401efc64c312682f9e9410c874c4d8a6dedb78283b481302cf34bc0d5ef9569378bdd725b6c',
            '3:afe80b9c577ca0945de79d79eaf53ca65dc11fce6de9b2325b75c8d2b5e6784400cc19d314ae6763e927ff79fb8a5064',
            '4:83953d7fbe5d9635f74d9e35f033b57458e72bb18ffc2074a234be483219b6ebb94b375363fa1885296e70111ff67571',
@@ -7227,6 +7227,7 @@ declare
     has_retries boolean;
     -- Whether the first lanes suggest that inbox_pick_plain will succeed.
     is_plain boolean;
+    picked integer;
     part record;
 begin
     select '{}'::tid[], '{}'::uuid[], count(*),
@@ -7258,11 +7259,18 @@ begin
     end loop;
     -- Another process may have committed its lease, and so unlocked its lanes, during the scan.
     if tids <> '{}' then
+        picked := cardinality(tids);
         -- From version 16 on, DISTINCT sorts the input of every aggregate that has no order of its own.
         select coalesce(array_agg(t.tid order by t.n), '{}'), coalesce(array_agg(distinct t.lane), '{}')
           into tids, lanes
           from (select generate_series(1, cardinality(tids)), unnest(tids), unnest(lanes)) t (n, tid, lane)
          where t.lane not in (select s.lane from "outbox".inbox_leased(p_consumer, p_run, moment) s);
+        -- One notification wakes all processes at once. A runtime that gets little assumes an empty queue.
+        if 2 * cardinality(tids) < picked then
+            part := "outbox".inbox_take_lanes(p_consumer, p_registered, p_run, p_held, p_from, p_rows, p_lane_rows);
+            tids := part.tids;
+            lanes := part.lanes;
+        end if;
     end if;
 end
 $$;
@@ -9611,7 +9619,7 @@ insert into "outbox"._additive_migrations (version, description, success, checks
 values (29, 'changes', true, decode('91b6d49250da17e98b1b4b291bec02661d28c18165eb0fe064ad87648369a22cd20212d46d321a4380785c583e692218', 'hex'), 0);
 
 insert into "outbox"._additive_migrations (version, description, success, checksum, execution_time)
-values (30, 'changes', true, decode('5a9fa1ca7b464cd390e380670e62d706d0dde90d2162ced020eebe6185b8dad07c93bbe7f5d20e6d127722cfc905c527', 'hex'), 0);
+values (30, 'changes', true, decode('65035a327b9c0f1ea8f6626e4eb5ac75e32401e899423a2f83162cc06eb99c6e619c26440d56d51942d48ce0c121bb65', 'hex'), 0);
 $outbox_step$),
 (1, $outbox_step$
 -- The outbox is a log; destinations are cursors over it; exceptions are rows.
@@ -22938,6 +22946,7 @@ declare
     has_retries boolean;
     -- Whether the first lanes suggest that inbox_pick_plain will succeed.
     is_plain boolean;
+    picked integer;
     part record;
 begin
     select '{}'::tid[], '{}'::uuid[], count(*),
@@ -22969,11 +22978,18 @@ begin
     end loop;
     -- Another process may have committed its lease, and so unlocked its lanes, during the scan.
     if tids <> '{}' then
+        picked := cardinality(tids);
         -- From version 16 on, DISTINCT sorts the input of every aggregate that has no order of its own.
         select coalesce(array_agg(t.tid order by t.n), '{}'), coalesce(array_agg(distinct t.lane), '{}')
           into tids, lanes
           from (select generate_series(1, cardinality(tids)), unnest(tids), unnest(lanes)) t (n, tid, lane)
          where t.lane not in (select s.lane from "outbox".inbox_leased(p_consumer, p_run, moment) s);
+        -- One notification wakes all processes at once. A runtime that gets little assumes an empty queue.
+        if 2 * cardinality(tids) < picked then
+            part := "outbox".inbox_take_lanes(p_consumer, p_registered, p_run, p_held, p_from, p_rows, p_lane_rows);
+            tids := part.tids;
+            lanes := part.lanes;
+        end if;
     end if;
 end
 $$;
@@ -24455,7 +24471,7 @@ end
 $$;
 
 insert into "outbox"._additive_migrations (version, description, success, checksum, execution_time)
-values (30, 'changes', true, decode('5a9fa1ca7b464cd390e380670e62d706d0dde90d2162ced020eebe6185b8dad07c93bbe7f5d20e6d127722cfc905c527', 'hex'), 0);
+values (30, 'changes', true, decode('65035a327b9c0f1ea8f6626e4eb5ac75e32401e899423a2f83162cc06eb99c6e619c26440d56d51942d48ce0c121bb65', 'hex'), 0);
 $outbox_step$)
     ) s(version, statements)
      where case installed when 0 then s.version = 0 else s.version > installed end order by s.version

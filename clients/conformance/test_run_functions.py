@@ -69,6 +69,20 @@ def test_expired_messages_do_not_cost_a_fetch_each(queue: Queue) -> None:
     assert numbers(queue.fetch_lanes(1, 1) or queue.fetch_lanes(1, 1)) == [1]
 
 
+def test_fetch_that_loses_its_lanes_takes_the_next_ones(queue: Queue, other: Queue) -> None:
+    queue.append(*messages(12))
+    pid = queue.db.value("select pg_backend_pid()")
+    waits = "select pg_blocking_pids(%s) <> '{}'"
+    with ThreadPoolExecutor(1) as pool:
+        with other.db.connection.transaction():
+            # A fetch reads this table after the leases, and before it picks lanes.
+            other.db.execute("lock outbox.inbox_expiry")
+            slower = pool.submit(queue.fetch_lanes, 4, 1)
+            until(lambda: other.db.value(waits, pid), "the fetch has read the leases")
+            first = numbers(other.fetch_lanes(4, 1))
+        assert len({*first, *numbers(slower.result())}) == 8
+
+
 def test_lease_outlasts_a_renewal_by_five_seconds(queue: Queue, db: Database) -> None:
     queue.append(one := Message("k", 0))
     queue.fetch_lanes(1, 1)

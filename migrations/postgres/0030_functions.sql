@@ -2162,6 +2162,7 @@ declare
     has_retries boolean;
     -- Whether the first lanes suggest that inbox_pick_plain will succeed.
     is_plain boolean;
+    picked integer;
     part record;
 begin
     select '{}'::tid[], '{}'::uuid[], count(*),
@@ -2193,11 +2194,18 @@ begin
     end loop;
     -- Another process may have committed its lease, and so unlocked its lanes, during the scan.
     if tids <> '{}' then
+        picked := cardinality(tids);
         -- From version 16 on, DISTINCT sorts the input of every aggregate that has no order of its own.
         select coalesce(array_agg(t.tid order by t.n), '{}'), coalesce(array_agg(distinct t.lane), '{}')
           into tids, lanes
           from (select generate_series(1, cardinality(tids)), unnest(tids), unnest(lanes)) t (n, tid, lane)
          where t.lane not in (select s.lane from {schema}.inbox_leased(p_consumer, p_run, moment) s);
+        -- One notification wakes all processes at once. A runtime that gets little assumes an empty queue.
+        if 2 * cardinality(tids) < picked then
+            part := {schema}.inbox_take_lanes(p_consumer, p_registered, p_run, p_held, p_from, p_rows, p_lane_rows);
+            tids := part.tids;
+            lanes := part.lanes;
+        end if;
     end if;
 end
 $$;
