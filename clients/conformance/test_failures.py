@@ -142,6 +142,17 @@ def test_any_number_of_waiting_keys_leaves_the_others_running(db, broker, consum
     assert [runs(one, consumer) for one in failing] == [1] * len(failing)
 
 
+def expect_each_to_run(records, consumer):
+    """Waits in steps, because retries take half of the attempts, and each needs a commit."""
+
+    def count():
+        return len(set(consumer.lines("handler")))
+
+    while (ran := count()) < len(records):
+        goal = min(ran + 50, len(records))
+        consumer.until(lambda goal=goal: count() >= goal, f"{goal} messages have run")
+
+
 def test_retries_that_are_always_due_leave_room_for_new_messages(db, broker, consume):
     # More than a process holds in memory.
     failing = [record(f"bad-{n}", 0, result="fail") for n in range(300)]
@@ -149,10 +160,10 @@ def test_retries_that_are_always_due_leave_room_for_new_messages(db, broker, con
     # With a small MAX_PENDING, each few messages would wait for a round of all earlier retries.
     first = consume(MAX_ATTEMPTS=1_000_000, BACKOFF_MS=1)
     first.until(lambda: db.count("inbox_deferred") == len(failing), "each is in the queue")
-    first.until(lambda: len(set(first.lines("handler"))) == len(failing), "each has failed")
+    expect_each_to_run(failing, first)
     first.stop()
     consumer = consume(MAX_PENDING=8, MAX_ATTEMPTS=1_000_000, BACKOFF_MS=1)
-    consumer.until(lambda: len(set(consumer.lines("handler"))) == len(failing), "each has run")
+    expect_each_to_run(failing, consumer)
     broker.publish(series(2))
     consumer.until(lambda: db.applied() >= 2 * len(KEYS), "the new messages are applied")
     repair(db)
