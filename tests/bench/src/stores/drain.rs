@@ -73,9 +73,7 @@ async fn drain(scene: &Scene, relay: &Relay, stores: usize) -> Result<f64> {
 async fn fill(scene: &Scene, name: &str, count: i64) -> Result<PgConnection> {
     let mut connection = scene.tenants.connect(name).await?;
     connection.execute(PAUSE).await?;
-    connection
-        .execute("select outbox.maintain_attach()")
-        .await?;
+    attach_partition(&mut connection).await?;
     let fill = sqlx::query(FILL).bind(BULK).bind(vec![b'x'; 300]);
     // A leader sees the pause with its next heartbeat, and must not see the messages before.
     let is_free = async || {
@@ -86,4 +84,13 @@ async fn fill(scene: &Scene, name: &str, count: i64) -> Result<PgConnection> {
     fill.bind(count).execute(&mut connection).await?;
     connection.execute("vacuum outbox.message").await?;
     Ok(connection)
+}
+
+/// `maintain_attach` waits only 50 ms for its lock, which autovacuum can hold for longer.
+async fn attach_partition(connection: &mut PgConnection) -> Result<()> {
+    let is_attached = async || match connection.execute("select outbox.maintain_attach()").await {
+        Err(sqlx::Error::Database(error)) if error.code().as_deref() == Some("55P03") => Ok(false),
+        result => Ok(result.map(|_| true)?),
+    };
+    outbox_tests::condition::until("a partition is attached", TIMEOUT, is_attached).await
 }
