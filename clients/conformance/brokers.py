@@ -217,7 +217,9 @@ class Inbox:
         self.deliver()
 
     def deliver(self) -> None:
-        outbox("relay", "--once", "--store", self.db.url, "--broker", f"inbox:{self.db.name}")
+        relay = ["relay", "--once", "--store", self.db.url, "--broker", f"inbox:{self.db.name}"]
+        # Other tests share the server, and can stall it for longer than the default lease.
+        outbox(*relay, "--lease-ttl", "1m")
 
     def unacknowledged(self, _consumer: str) -> int:
         return self.db.count("inbox_deferred")

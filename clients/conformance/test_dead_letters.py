@@ -45,7 +45,7 @@ def test_poison_is_dead_lettered_and_its_key_continues(db, broker, consume):
 
 
 @on(databases=["postgres", "mysql"])
-def test_largest_payload_is_retried_applied_and_dead_lettered(db, broker, consume, monkeypatch):
+def test_largest_payload_is_retried_applied_and_dead_lettered(db, broker, consume):
     retried, dead = record("k", 0, result="fail", times=1), record("k", 1, result="permanent")
     # MySQL's message table holds one byte less than a broker can deliver.
     size = (16 << 20) - (isinstance(broker, Inbox) and db.url.startswith("mysql"))
@@ -53,8 +53,6 @@ def test_largest_payload_is_retried_applied_and_dead_lettered(db, broker, consum
         one.payload = one.payload.ljust(size)
     if isinstance(broker, Inbox):
         db.execute(f"{db.CALL} outbox.set_payload_limit({16 << 20})")
-        # As docs/guides/message-formats.md advises for a relay that is short of CPU time.
-        monkeypatch.setenv("OUTBOX_RELAY_LEASE_TTL", "1m")
     broker.publish([retried, dead, record("k", 2)])
     consumer = consume()
     consumer.until(db.applied, "the retry succeeds")
