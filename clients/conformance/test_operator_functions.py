@@ -12,7 +12,7 @@ import pytest
 import test_queue_functions
 from queue_calls import Message, Queue, text
 from support import until
-from test_queue_functions import HOUR, both, numbers
+from test_queue_functions import HOUR, MYSQL, both, numbers
 
 mysql = test_queue_functions.mysql
 queue = test_queue_functions.queue
@@ -173,6 +173,24 @@ def test_repairs_skip_a_running_handler_without_waiting(queue: Queue, other: Que
         assert not repair(queue, verb, one)
     other.db.execute("commit")
     assert all(shown(queue, one, "applied_at"))
+
+
+@pytest.mark.parametrize("queue", [MYSQL], indirect=True)
+def test_retry_waits_for_a_fetch_that_has_locked_the_message(queue: Queue, other: Queue) -> None:
+    queue.append(one := Message("k", 1))
+    fail(queue, one)
+    # The first step of a fetch locks every changed row, due or not.
+    other.db.execute("begin")
+    other.db.execute("call outbox_inbox_adopt('billing')")
+    waiting = """select count(*) from information_schema.processlist
+                  where db = database() and command = 'Query' and time > 0
+                    and id <> connection_id()"""
+    with ThreadPoolExecutor() as pool:
+        retry = pool.submit(repair, queue, "retry_now", one)
+        until(lambda: retry.done() or other.db.value(waiting), "the retry waits")
+        other.db.execute("commit")
+    assert retry.result() == {1}
+    assert queue.drain() == [1]
 
 
 @both

@@ -26,10 +26,13 @@ end$$
 create procedure if not exists outbox_inbox_retry_now(p_consumer longblob, p_ids longblob)
 begin
     declare list longtext character set ascii;
+    declare has_lanes bool;
     declare saved varbinary(64);
     declare exit handler for sqlexception begin call outbox_inbox_abort(saved); resignal; end;
     call outbox_check_consumer(p_consumer);
     call outbox_inbox_enter(10, saved);
+    -- A fetch holds this lock, and also locks rows that are not due. Those must not be skipped.
+    select count(*) into has_lanes from outbox_inbox_queue where consumer = p_consumer for update;
     call outbox_inbox_lock_queued(p_consumer, p_ids, true, list);
     update json_table(list, '$[*]' columns (lane char(32) character set ascii path '$[0]',
                position bigint path '$[1]')) j

@@ -5313,10 +5313,13 @@ end$$
 create procedure if not exists outbox_inbox_retry_now(p_consumer longblob, p_ids longblob)
 begin
     declare list longtext character set ascii;
+    declare has_lanes bool;
     declare saved varbinary(64);
     declare exit handler for sqlexception begin call outbox_inbox_abort(saved); resignal; end;
     call outbox_check_consumer(p_consumer);
     call outbox_inbox_enter(10, saved);
+    -- A fetch holds this lock, and also locks rows that are not due. Those must not be skipped.
+    select count(*) into has_lanes from outbox_inbox_queue where consumer = p_consumer for update;
     call outbox_inbox_lock_queued(p_consumer, p_ids, true, list);
     update json_table(list, '$[*]' columns (lane char(32) character set ascii path '$[0]',
                position bigint path '$[1]')) j
@@ -5893,7 +5896,7 @@ begin
     call outbox_inbox_leave(saved);
 end$$
 insert ignore into outbox_migrations values (6, 'changes', true,
-    '5f7a438c2de67cdd1d5ab00ffd4557ad78f3787e47fb56aabde3c2a10c0f058f0c826590bdf16c237f120962d094e57e',
+    '525c2bf8405c7c3bc51e7e78bc38cb0229e7e8695630fed8db0472fdffcbe76c559361e3ec7dc3701a65206bbe585c3b',
     utc_timestamp(6))$$
 commit$$
 set character_set_client = @outbox_client, character_set_results = @outbox_results,
