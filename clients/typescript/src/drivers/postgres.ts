@@ -1,5 +1,6 @@
 /** postgres.js. Its types are not named here, because version 4 is an ES module. */
 import { listenerOf } from "../consumer/listener";
+import { within } from "../consumer/waiting";
 import { numbered } from "../database";
 import type { OwnDriver } from "../driver";
 import { endedError } from "../lease";
@@ -19,6 +20,11 @@ interface Sql {
 }
 
 const SENDING = new Set<unknown>(["unsafe", "file", "notify", "savepoint"]);
+/**
+ * Version 3 can queue its ROLLBACK behind a failed statement, and never sends it if the transaction
+ * has already ended. A shorter wait would more often return before a slow rollback.
+ */
+const ROLLBACK_TIMEOUT_MS = 10_000;
 
 export const driver: OwnDriver<Sql> = {
   dialect: () => "postgresql",
@@ -79,7 +85,15 @@ async function lend<T>(
       },
     });
 
-  const ending = begin(scoped((tx) => (working = work(tx).finally(() => (isOpen = false)))));
+  const ending = new Promise((resolve, reject) => {
+    const run: Callback = (tx) => {
+      working = work(tx).finally(() => (isOpen = false));
+      working.catch(() => within(ROLLBACK_TIMEOUT_MS, begun).then(() => working)).catch(reject);
+      return working;
+    };
+    const begun = begin(scoped(run));
+    begun.then(resolve, reject);
+  });
   try {
     return (await ending) as T;
   } finally {
