@@ -1,4 +1,4 @@
--- The outbox schema for MySQL and MariaDB, version 6.
+-- The outbox schema for MySQL and MariaDB, version 7.
 delimiter $$
 set @outbox_client = @@character_set_client, @outbox_results = @@character_set_results,
     @outbox_collation = @@collation_connection, @outbox_mode = @@session.sql_mode$$
@@ -5897,6 +5897,11 @@ begin
 end$$
 insert ignore into outbox_migrations values (6, 'changes', true,
     '525c2bf8405c7c3bc51e7e78bc38cb0229e7e8695630fed8db0472fdffcbe76c559361e3ec7dc3701a65206bbe585c3b',
+    utc_timestamp(6))$$
+call outbox_add('outbox_relay', 'config', 'config mediumblob')$$
+call outbox_add('outbox_visit', 'config', 'config mediumblob invisible')$$
+insert ignore into outbox_migrations values (7, 'changes', true,
+    '3244478946787811670f152a8831253a403dc43864f8e2fdc1f481c0e69419356ff454b5f8ddc61e126ca14eed8b42a6',
     utc_timestamp(6))$$
 commit$$
 set character_set_client = @outbox_client, character_set_results = @outbox_results,

@@ -79,6 +79,9 @@ const MYSQL: &[MySqlMigration] = &[
         include_str!("../mysql/0006_store.sql"),
         include_str!("../mysql/0006_turns.sql"),
     ) },
+    MySqlMigration { version: 7, description: "changes", additive: true, sql: concat!(
+        include_str!("../mysql/0007_relays.sql"),
+    ) },
 ];
 
 /// The MySQL schema version that this binary is written for.

@@ -152,6 +152,10 @@ const POSTGRES: &[(i64, &str, &str)] = &[
         include_str!("../postgres/0030_functions.sql"),
         include_str!("../postgres/0030_last.sql"),
     )),
+    (31, "changes", concat!(
+        include_str!("../postgres/0031_before.sql"),
+        include_str!("../postgres/0031_functions.sql"),
+    )),
 ];
 
 /// Returns whether older binaries can ignore a migration (see `README.md`).

@@ -18,5 +18,5 @@ create function {schema}.schema_version() returns bigint
 language sql immutable
 set search_path = pg_catalog, pg_temp
 as $$
-    select 30::bigint
+    select 31::bigint
 $$;

@@ -11,6 +11,9 @@ create unlogged table {schema}.relay (
     beat_at  timestamptz not null default now(),
     -- The state of each destination, for `outbox status` and `outbox doctor`.
     report   jsonb       not null default '{}',
+    -- Its destinations and its retention (outbox-core/src/fleet/config.rs). Relays up to 1.2.0
+    -- leave it null.
+    config   text,
     constraint relay_beat_at_finite check (isfinite(beat_at))
 ) with (fillfactor = 50, autovacuum_analyze_threshold = 2000000000, autovacuum_vacuum_threshold = 3600);
 
@@ -31,8 +34,28 @@ $$;
 create unlogged table {schema}.visitor (
     instance      text        collate "C" not null constraint visitor_pkey primary key,
     visited_at    timestamptz not null,
-    valid_seconds float8      not null
+    valid_seconds float8      not null,
+    -- As in the table relay.
+    config        text
 ) with (fillfactor = 50, autovacuum_analyze_threshold = 2000000000, autovacuum_vacuum_threshold = 3600);
+
+-- Returns the heartbeats and the valid visits with each relay's configuration. A visit has no
+-- beat_at. A standby returns none.
+create function {schema}.relay_configs()
+returns table (instance text, config text, beat_at timestamptz, lease_ttl text)
+language plpgsql volatile
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    if not pg_is_in_recovery() then
+        return query
+            select r.instance, r.config, r.beat_at, r.report ->> 'lease_ttl_seconds' from {schema}.relay r
+            union all
+            select v.instance, v.config, null, null from {schema}.visitor v
+             where date_part('epoch', clock_timestamp() - v.visited_at) < v.valid_seconds;
+    end if;
+end
+$$;
 
 -- The leader of each destination. Every claim increases epoch. A settle locks this row and is
 -- guarded by epoch and route_version.

@@ -196,6 +196,55 @@ begin
 end
 $$;
 
+-- Makes a destination deliver the messages of a pattern that it has not covered, from a seq on, and
+-- returns their number. A route covers those that its leader has yet to read. The others get
+-- delivery records, behind which later messages of their keys wait.
+create function {schema}.catch_up(wanted text, topics text, first_seq bigint) returns bigint
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set row_security = off
+set standard_conforming_strings = on
+as $$
+declare
+    topics_like constant text := replace(replace(topics, '_', '\_'), '*', '%');
+    last_seq bigint;
+    keeps_order boolean;
+    messages bigint;
+begin
+    perform {schema}.declare_begin();
+    select s.last_value into last_seq from {schema}.message_seq s;
+    select d.config ->> 'order' = 'key' into strict keeps_order from {schema}.destination d where d.name = wanted;
+    with skipped as (
+        select m.seq, m.xid, m.topic, m.key, m.deliver_after,
+               keeps_order and m.key is not null and (m.deliver_after > now()) is not true as parks
+          from {schema}.message m
+         where m.seq between first_seq and last_seq and m.topic like topics_like
+           and not exists (select from {schema}.route r
+                            where r.destination = wanted and m.seq >= r.from_seq
+                              and (r.to_seq is null or m.seq <= r.to_seq) and m.topic like r.like_pattern)),
+    recorded as (
+        insert into {schema}.delivery (destination, seq, topic, key, state, next_attempt)
+        select wanted, m.seq, m.topic, m.key, case when m.parks then 'parked' else 'scheduled' end,
+               case when not m.parks then greatest(m.deliver_after, now()) end
+          from skipped m join {schema}.progress p on p.destination = wanted
+         where m.seq <= p.cursor
+           and (not p.gaps @> m.seq or pg_visible_in_snapshot(m.xid, p.snapshot)
+                or m.seq <= p.look_through and pg_visible_in_snapshot(m.xid, p.look))
+            on conflict on constraint delivery_pkey do nothing)
+    select count(*) into messages from skipped;
+    if first_seq <= last_seq then
+        insert into {schema}.route (destination, pattern, like_pattern, from_seq, to_seq)
+        values (wanted, topics, topics_like, first_seq, last_seq);
+    end if;
+    delete from {schema}.unrouted u where u.topic like topics_like and u.first >= first_seq;
+    if messages > 0 then
+        perform {schema}.note_decision('resend', wanted, messages);
+    end if;
+    perform {schema}.reload_destination(null);
+    return messages;
+end
+$$;
+
 -- Ends a route after the last enqueued message, so that every earlier message is still delivered.
 create function {schema}.close_route(destination text, pattern text) returns void
 language sql volatile security definer

@@ -242,6 +242,11 @@ begin
         'inbox_set_paused(text, boolean)',
         'inbox_rerun(text, text, bigint[], bytea[], bytea[], bytea[])',
         'inbox_erase_traces()']) f;
+    perform {schema}.grant_if(r, g)
+       from unnest(array['outbox_operator', 'outbox_reader', 'outbox_relay']) r, unnest(array[
+        'select on {schema_in_text}.removed',
+        'execute on function {schema_in_text}.relay_configs()']) g;
+    perform {schema}.grant_if('outbox_operator', 'execute on function {schema_in_text}.catch_up(text, text, bigint)');
     perform {schema}.give_rights();
 end
 $$;
