@@ -20,11 +20,11 @@ pub trait Admin: Operate + CommitLedger {
     async fn migrate(&self) -> Result<u32, StoreError>;
 
     /// Creates or updates these destinations, and leaves all others unchanged. A change of patterns
-    /// takes effect at the current last seq.
+    /// takes effect at the current last seq. Unlike a starting relay, this does not wait for the
+    /// relays that run with other settings.
     async fn declare(&self, destinations: &[Destination]) -> Result<(), StoreError>;
 
-    /// Returns the destinations as they were last declared, by name. Each relay declares those of
-    /// its configuration when it starts, so the relay that started last wins.
+    /// Returns the destinations as they were last declared, by name.
     async fn declared(&self) -> Result<Vec<Destination>, StoreError>;
 
     /// Backlog, age, rate and delivery records of each destination. It counts every record, and no
@@ -171,6 +171,13 @@ pub trait Admin: Operate + CommitLedger {
             problem: "it cannot protect unsent messages".to_owned(),
             cure: "deny clean-up jobs the privilege to delete messages".to_owned(),
         })
+    }
+
+    /// Returns the port through which relays with different configurations agree. Without it, the
+    /// relay that started last declares for all. A wrapper must forward it.
+    #[doc(hidden)]
+    fn fleet(&self) -> Option<&dyn crate::fleet::Fleet> {
+        None
     }
 
     /// Returns the port for timers, if this store has one.

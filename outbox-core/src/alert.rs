@@ -163,18 +163,22 @@ impl OpenAlert {
 
     /// Returns it as JSON in ASCII, which a database of any encoding can store.
     pub fn encode(&self) -> String {
-        let json = serde_json::json!(self).to_string();
-        let escape = |unit: u16| match u8::try_from(unit) {
-            Ok(byte) if byte.is_ascii() => char::from(byte).to_string(),
-            _ => format!("\\u{unit:04x}"),
-        };
-        json.encode_utf16().map(escape).collect()
+        in_ascii(&serde_json::json!(self).to_string())
     }
 
     /// Reverses [`OpenAlert::encode`]. Returns `None` for an alert that only a newer relay knows.
     pub fn decode(json: &str) -> Option<Self> {
         serde_json::from_str(json).ok()
     }
+}
+
+/// Escapes the characters of `json` that are not ASCII.
+pub(crate) fn in_ascii(json: &str) -> String {
+    let escape = |unit: u16| match u8::try_from(unit) {
+        Ok(byte) if byte.is_ascii() => char::from(byte).to_string(),
+        _ => format!("\\u{unit:04x}"),
+    };
+    json.encode_utf16().map(escape).collect()
 }
 
 /// Keeps a store's open alerts, so that any relay can resolve them.

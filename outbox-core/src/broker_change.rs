@@ -5,9 +5,13 @@ use chrono::{DateTime, Utc};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::fleet::TERMS_KEY;
 use crate::{Destination, Seq, inbox_consumer};
 
 const KEY: &str = "moved";
+
+/// Holds a [`Before`].
+const BEFORE_KEY: &str = "elsewhere_before";
 
 /// When a destination last got another broker address.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,6 +23,7 @@ pub struct BrokerChange {
     pub at: DateTime<Utc>,
     /// The messages up to this seq went to another kind of broker, or to another consumer. A new
     /// address of the same kind does not raise it: that may be the same cluster, or replace a lost one.
+    /// A return to the kind before lowers it again.
     pub elsewhere_through: Seq,
 }
 
@@ -32,37 +37,53 @@ impl BrokerChange {
     /// Returns the JSON that replaces the declaration `stored`, when the destination is at `cursor`.
     #[doc(hidden)]
     pub fn declaration(stored: &str, new: &Destination, cursor: Seq) -> serde_json::Result<Value> {
-        let from = serde_json::from_str::<Destination>(stored)?.broker;
-        let mut change = Self::of(stored);
-        if from != new.broker {
-            let elsewhere_through = match kind(&from) == kind(&new.broker) {
-                true => change.map_or(0, |earlier| earlier.elsewhere_through),
-                false => cursor,
-            };
-            change = Some(Self {
-                from,
-                at: Utc::now(),
-                elsewhere_through,
-            });
-        }
+        let old: Value = serde_json::from_str(stored)?;
+        let from = Destination::deserialize(&old)?.broker;
         let mut json = serde_json::to_value(new)?;
-        if let Some(change) = change {
-            json[KEY] = serde_json::to_value(change)?;
+        if from == new.broker {
+            for key in [KEY, BEFORE_KEY, TERMS_KEY] {
+                if let Some(kept) = old.get(key) {
+                    json[key] = kept.clone();
+                }
+            }
+            return Ok(json);
         }
+        let earlier = Self::of(stored);
+        let so_far = earlier.as_ref().map_or(0, |e| e.elsewhere_through);
+        let before = Before::deserialize(&old[BEFORE_KEY]).ok();
+        let (elsewhere_through, before) = match before {
+            before if kind(&from) == kind(&new.broker) => (so_far, before),
+            // After a rollback, the messages in between may have no reader where they went.
+            Some((left, through)) if kind(&left) == kind(&new.broker) => {
+                (through, Some((from.clone(), so_far)))
+            }
+            _ => (cursor, Some((from.clone(), so_far))),
+        };
+        json[BEFORE_KEY] = serde_json::to_value(before)?;
+        json[KEY] = serde_json::to_value(Self {
+            from,
+            at: Utc::now(),
+            elsewhere_through,
+        })?;
         Ok(json)
     }
 }
 
-/// Returns what the schemes of one adapter have in common, and the consumer of a queue.
+/// The last broker of another kind, and `elsewhere_through` while the destination used it.
+type Before = (String, Seq);
+
+/// Returns a broker's family, and the consumer of a queue.
 fn kind(broker: &str) -> (&str, Option<&str>) {
-    let scheme = match broker.split([':', '+', '-']).next().unwrap_or_default() {
-        "tls" => "nats",
-        "postgresql" => "postgres",
-        "valkey" | "valkeys" => "redis",
-        scheme => scheme,
-    };
-    (
-        scheme.trim_end_matches('s'),
-        inbox_consumer(broker).map(|(name, _)| name),
-    )
+    (family(broker), inbox_consumer(broker).map(|(name, _)| name))
+}
+
+/// Returns what the schemes of one adapter have in common.
+pub(crate) fn family(broker: &str) -> &str {
+    match broker.split([':', '+', '-']).next().unwrap_or_default() {
+        "tls" | "nats" => "nats",
+        "postgres" | "postgresql" => "postgres",
+        "redis" | "rediss" | "valkey" | "valkeys" => "redis",
+        scheme @ ("sqs" | "sns") => scheme,
+        scheme => scheme.trim_end_matches('s'),
+    }
 }

@@ -35,6 +35,10 @@ pub struct Visit {
     pub visitors: Vec<Visitor>,
     /// The time until the earliest timer is due. Zero if it is already due.
     pub timer_in: Option<Duration>,
+    /// The declarations and the visitors' configurations, without relays that only send heartbeats.
+    /// `None` if the store does not keep them.
+    #[doc(hidden)]
+    pub roster: Option<crate::fleet::Roster>,
 }
 
 /// One destination, as a visit has found it.

@@ -3,7 +3,8 @@
 use chrono::{DateTime, TimeDelta};
 
 use super::destination::{check_name, check_not_former};
-use crate::{Destination, Start, StoreError, TopicPattern, limits};
+use crate::fleet::{Amendment, TERMS_KEY};
+use crate::{BrokerChange, Destination, Seq, Start, StoreError, TopicPattern, limits};
 
 /// Validates a destination before it is declared.
 ///
@@ -91,6 +92,39 @@ impl Declaration {
             close,
             open,
         })
+    }
+
+    /// Plans to write `stored` again, for an amendment of its terms alone.
+    #[doc(hidden)]
+    pub fn keep(stored: &Destination, paused: bool) -> Self {
+        Self {
+            config: stored.clone(),
+            paused,
+            close: Vec::new(),
+            open: Vec::new(),
+        }
+    }
+
+    /// Returns the JSON that replaces `stored`. The destination is at `cursor`, and the routes that
+    /// it opens begin after `last_seq`.
+    ///
+    /// # Errors
+    /// If `stored` is no declaration.
+    #[doc(hidden)]
+    pub fn json(
+        &self,
+        stored: Option<&str>,
+        amendment: Option<&Amendment>,
+        (cursor, last_seq): (Seq, Seq),
+    ) -> serde_json::Result<serde_json::Value> {
+        let mut json = match stored {
+            Some(stored) => BrokerChange::declaration(stored, &self.config, cursor)?,
+            None => serde_json::to_value(&self.config)?,
+        };
+        if let Some(amendment) = amendment {
+            json[TERMS_KEY] = serde_json::to_value(amendment.terms_at(cursor, last_seq))?;
+        }
+        Ok(json)
     }
 }
 
