@@ -1,8 +1,9 @@
 //! Destinations and their routes.
 
 use chrono::{DateTime, Utc};
+use outbox_core::fleet::Amendment;
 use outbox_core::store_rules::{Declaration, check_destination};
-use outbox_core::{BrokerChange, Destination, Seq, Start, StoreError, TopicPattern};
+use outbox_core::{Destination, Seq, Start, StoreError, TopicPattern};
 use outbox_migrations::in_schema;
 use sqlx::postgres::PgRow;
 use sqlx::types::Json;
@@ -16,7 +17,7 @@ use crate::sql::{
     ADMIN_DECLARE_LOCK, ADMIN_DECLARED, ADMIN_DECLARED_NOW, ADMIN_DESTINATION,
     ADMIN_DESTINATION_INSERT, ADMIN_DESTINATION_UPDATE, ADMIN_FORMER, ADMIN_LAST_SEQ,
     ADMIN_LEFT_PROGRESS, ADMIN_PROGRESS_INSERT, ADMIN_ROUTE_CLOSE, ADMIN_ROUTE_OPEN,
-    ADMIN_ROUTES_CHANGED, ADMIN_UNROUTED_COVERED,
+    ADMIN_ROUTES_CHANGED, ADMIN_UNROUTED_COVERED, FLEET_CATCH_UP,
 };
 
 const CONTEXT: &str = "declare destinations";
@@ -44,6 +45,27 @@ pub(crate) async fn declare(
         // A starting relay must not wait for the removal or renaming of another destination.
         return Ok(());
     }
+    let wanted: Vec<_> = destinations.iter().map(|one| (one, None)).collect();
+    write(db, &wanted).await.map(drop)
+}
+
+/// Implements [`Fleet::amend`](outbox_core::fleet::Fleet::amend).
+pub(super) async fn amend(
+    db: &AdminDb<'_>,
+    amendments: &[Amendment],
+) -> Result<Option<u64>, StoreError> {
+    for amendment in amendments {
+        check_destination(&amendment.destination)?;
+    }
+    let wanted = amendments.iter().map(|one| (&one.destination, Some(one)));
+    write(db, &wanted.collect::<Vec<_>>()).await
+}
+
+/// A destination, and its amendment if a relay's settings come with it.
+type Wanted<'a> = (&'a Destination, Option<&'a Amendment>);
+
+/// Returns the number of skipped messages that it queued, or `None` if an amendment is outdated.
+async fn write(db: &AdminDb<'_>, wanted: &[Wanted<'_>]) -> Result<Option<u64>, StoreError> {
     let mut tx = db.begin().await?;
     db.query(ADMIN_DECLARE_LOCK)
         .execute(&mut *tx)
@@ -51,9 +73,27 @@ pub(crate) async fn declare(
         .or_store(CONTEXT)?;
     // Read under the lock, because the routes of two declarations must not overlap.
     let last_seq = last_seq(db, &mut tx).await?;
-    let mut closed = false;
-    for destination in destinations {
-        closed |= declare_one(db, &mut tx, destination, last_seq).await?;
+    let (mut closed, mut queued) = (false, 0);
+    for &(destination, amendment) in wanted {
+        let known = db.query(ADMIN_DESTINATION).bind(&destination.name);
+        let known = known.fetch_optional(&mut *tx).await.or_store(CONTEXT)?;
+        let stored = known.as_ref().map(|row| row.try_get(3)).transpose();
+        let stored = stored.or_store(CONTEXT)?;
+        if amendment.is_some_and(|amendment| !amendment.applies_to(stored)) {
+            return tx.rollback().await.or_store(CONTEXT).map(|()| None);
+        }
+        match &known {
+            None => create(db, &mut tx, (destination, amendment), last_seq).await?,
+            Some(known) => {
+                closed |= change(db, &mut tx, (destination, amendment), known, last_seq).await?;
+            }
+        }
+        for (pattern, from) in amendment.iter().flat_map(|one| &one.catch_up) {
+            let query = db.query(FLEET_CATCH_UP).bind(&destination.name);
+            let row = query.bind(pattern.as_str()).bind(from).fetch_one(&mut *tx);
+            let count = row.await.and_then(|row| row.try_get::<i64, _>(0));
+            queued += count.or_store(CONTEXT)?.unsigned_abs();
+        }
     }
     if closed {
         db.query(ADMIN_ROUTES_CHANGED)
@@ -61,7 +101,7 @@ pub(crate) async fn declare(
             .await
             .or_store(CONTEXT)?;
     }
-    tx.commit().await.or_store(CONTEXT)
+    tx.commit().await.or_store(CONTEXT).map(|()| Some(queued))
 }
 
 /// Returns whether the store already has these declarations, and none is being removed or renamed.
@@ -101,26 +141,18 @@ pub(super) async fn last_seq(db: &AdminDb<'_>, tx: &mut PgConnection) -> Result<
 }
 
 /// Returns whether a route of a known destination was closed.
-async fn declare_one(
+async fn change(
     db: &AdminDb<'_>,
     tx: &mut PgConnection,
-    destination: &Destination,
+    (destination, amendment): Wanted<'_>,
+    known: &PgRow,
     last_seq: Seq,
 ) -> Result<bool, StoreError> {
-    let known = db
-        .query(ADMIN_DESTINATION)
-        .bind(&destination.name)
-        .fetch_optional(&mut *tx)
-        .await
-        .or_store(CONTEXT)?;
-    let Some(known) = known else {
-        create(db, tx, destination, last_seq).await?;
-        return Ok(false);
-    };
     let Json(stored): Json<Destination> = known.try_get(0).or_store(CONTEXT)?;
     let paused = known.try_get(1).or_store(CONTEXT)?;
     let routed: Vec<String> = known.try_get(2).or_store(CONTEXT)?;
-    let Some(plan) = Declaration::update(destination, &stored, paused, &routed) else {
+    let plan = Declaration::update(destination, &stored, paused, &routed);
+    let Some(plan) = plan.or_else(|| amendment.map(|_| Declaration::keep(&stored, paused))) else {
         return Ok(false);
     };
     for pattern in &plan.close {
@@ -139,8 +171,11 @@ async fn declare_one(
     let cursor = progress
         .map_or(Ok(0), |row| row.try_get(1))
         .or_store(CONTEXT)?;
-    let config =
-        BrokerChange::declaration(known.try_get(3).or_store(CONTEXT)?, &plan.config, cursor);
+    let config = plan.json(
+        Some(known.try_get(3).or_store(CONTEXT)?),
+        amendment,
+        (cursor, last_seq),
+    );
     db.query(ADMIN_DESTINATION_UPDATE)
         .bind(&destination.name)
         .bind(Json(
@@ -156,7 +191,7 @@ async fn declare_one(
 async fn create(
     db: &AdminDb<'_>,
     tx: &mut PgConnection,
-    destination: &Destination,
+    (destination, amendment): Wanted<'_>,
     last_seq: Seq,
 ) -> Result<(), StoreError> {
     let renamed_to = renamed_to(db, tx, &destination.name).await?;
@@ -169,9 +204,12 @@ async fn create(
         (None, Start::End) => last_seq,
         (None, Start::At(time)) => first_since(db, tx, *time, last_seq).await? - 1,
     };
+    let config = plan.json(None, amendment, (cursor, last_seq));
     db.query(ADMIN_DESTINATION_INSERT)
         .bind(&destination.name)
-        .bind(Json(&plan.config))
+        .bind(Json(
+            config.map_err(|error| corrupt(CONTEXT, error.to_string()))?,
+        ))
         .bind(plan.paused)
         .execute(&mut *tx)
         .await

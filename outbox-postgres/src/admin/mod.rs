@@ -19,6 +19,7 @@ pub(crate) mod disk;
 pub(crate) mod doctor;
 pub(crate) mod edit;
 mod erase;
+mod fleet;
 pub(crate) mod import;
 mod inspect;
 pub(crate) mod landmarks;

@@ -5,11 +5,15 @@
 
 use outbox_core::store_rules::StoredReport;
 use outbox_core::{Beat, Board, Lease, LeaseRow, StoreError, limits};
+use sqlx::types::Json;
 use sqlx::{PgConnection, Row};
 
 use crate::connect::charset::storable_json;
 use crate::error::OrStoreError;
-use crate::sql::{BEAT, CLAIM, LEASES, LEAVE, RELAYS, RELEASE, REPORT, Statements};
+use crate::sql::{BEAT, CLAIM, LEAVE, RELEASE, REPORT, Statements};
+
+/// The fields of a [`LeaseRow`], in their order.
+type LeaseColumns = (String, Option<String>, i64, bool, i64);
 
 /// Writes the heartbeat of `instance`, and reads all heartbeats and leases.
 pub(crate) async fn beat(
@@ -27,27 +31,21 @@ pub(crate) async fn beat(
         .fetch_one(&mut *connection)
         .await
         .or_store(doing)?;
-    let relays = statements
-        .query(RELAYS)
-        .fetch_all(&mut *connection)
-        .await
-        .or_store(doing)?;
-    let leases = statements
-        .query(LEASES)
-        .fetch_all(&mut *connection)
-        .await
-        .or_store(doing)?;
-    let instances = relays.iter().map(|row| Beat {
-        instance: row.get(0),
-        beat: row.get(1),
-    });
-    let leases = leases.iter().map(|row| LeaseRow {
-        destination: row.get(0),
-        owner: row.get(1),
-        epoch: row.get(2),
-        paused: row.get(3),
-        control_version: row.get(4),
-    });
+    let Json(relays): Json<Vec<(String, i64)>> = beaten.try_get(1).or_store(doing)?;
+    let Json(leases): Json<Vec<LeaseColumns>> = beaten.try_get(2).or_store(doing)?;
+    let instances = relays
+        .into_iter()
+        .map(|(instance, beat)| Beat { instance, beat });
+    let leases =
+        leases.into_iter().map(
+            |(destination, owner, epoch, paused, control_version)| LeaseRow {
+                destination,
+                owner,
+                epoch,
+                paused,
+                control_version,
+            },
+        );
     Ok(Board {
         instances: instances.collect(),
         leases: leases.collect(),

@@ -40,8 +40,12 @@ statements! {
     IDENTITY_UPGRADED = "identity_upgraded";
     BEAT = "beat";
     REPORT = "report";
-    RELAYS = "relays";
-    LEASES = "leases";
+    FLEET_ANNOUNCE = "fleet_announce";
+    FLEET_CATCH_UP = "fleet_catch_up";
+    FLEET_JOIN = "fleet_join";
+    FLEET_PASSED = "fleet_passed";
+    FLEET_ROSTER = "fleet_roster";
+    FLEET_UNCOVERED = "fleet_uncovered";
     CENSUS_OUTLINE = "census_outline";
     CENSUS_UNREAD = "census_unread";
     CENSUS_FOLLOWERS = "census_followers";

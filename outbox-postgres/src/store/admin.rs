@@ -140,6 +140,10 @@ impl Admin for PostgresStore {
             .needs_role(OPERATOR, self.pool())
     }
 
+    fn fleet(&self) -> Option<&dyn outbox_core::fleet::Fleet> {
+        Some(self)
+    }
+
     fn open_alerts(&self) -> Option<&dyn outbox_core::OpenAlerts> {
         Some(self)
     }

@@ -109,7 +109,12 @@ impl Store for PostgresStore {
         let board = watch
             .call(lease::beat(&mut loan, statements, instance, self.address()))
             .await;
-        loan.finish(board.needs_role(RELAY, self.pool())).await
+        let board = loan.finish(board.needs_role(RELAY, self.pool())).await?;
+        let is_own = |lease: &LeaseRow| lease.owner.as_deref() == Some(instance);
+        if !board.leases.iter().any(is_own) {
+            self.pool().shrink();
+        }
+        Ok(board)
     }
 
     async fn report(&self, instance: &str, report: &RelayReport) -> Result<(), StoreError> {

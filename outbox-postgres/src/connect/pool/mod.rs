@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use outbox_core::StoreError;
 use sqlx::postgres::{PgConnectOptions, PgRow};
-use sqlx::{AssertSqlSafe, Executor, PgConnection};
+use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 
@@ -48,6 +48,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
 /// A connection that is idle for this long is closed by the next check.
 const IDLE_MAX: Duration = Duration::from_secs(60);
+
+/// The same for a relay that leads nothing. Its timers, if it fires them, come more often.
+const STANDBY_IDLE_MAX: Duration = Duration::from_secs(2);
 
 /// How long a connection to a read-only server is reused. The URL may soon lead to a primary.
 const READ_ONLY_AGE_MAX: Duration = Duration::from_secs(2);
@@ -217,6 +220,20 @@ impl Pool {
     /// Returns whether backends may be shared with other clients, so that no state may be left.
     pub(crate) fn is_pooled(&self) -> bool {
         self.0.statements.stateless().get()
+    }
+
+    /// Closes the connections that a relay without a lease no longer uses. A service may run one
+    /// such relay beside each of its replicas.
+    pub(crate) fn shrink(&self) {
+        let (mut state, mut unused) = (self.state(), Vec::new());
+        for lane in [Lane::LongPoll, Lane::Session] {
+            let is_unused = |open: &mut Open| open.idle_since.elapsed() > STANDBY_IDLE_MAX;
+            unused.extend(state.idle(lane).extract_if(.., is_unused));
+        }
+        drop(state);
+        for open in unused {
+            self.spawn(timeout(STANDBY_IDLE_MAX, open.raw.close()));
+        }
     }
 
     /// Borrows a connection for one call, which ends with [`Loan::finish`]. Behind a pooler the

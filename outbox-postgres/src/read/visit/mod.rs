@@ -106,7 +106,7 @@ impl PostgresVisitor {
     ) -> Result<Visit, StoreError> {
         let schema = &self.schema;
         let mut known = self.begin(connection).await?;
-        let state = State::read(connection, schema).await?;
+        let mut state = State::read(connection, schema).await?;
         let progress = match known
             .progress
             .filter(|progress| progress.is_current(&state))
@@ -115,7 +115,9 @@ impl PostgresVisitor {
             None => Arc::new(Progress::read(connection, schema, &state).await?),
         };
         let mut visit = Visit::default();
-        let (visitors, is_new) = records::commit(connection, schema, instance, valid_for).await?;
+        let roster = visit.roster.insert(std::mem::take(&mut state.roster));
+        let (visitors, is_new) =
+            records::commit(connection, schema, instance, valid_for, roster).await?;
         known.counter.inserted += i64::from(is_new);
         visit.visitors = visitors;
         visit.timer_in = state.timer_in;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use outbox_core::fleet::Roster;
 use outbox_core::{StoreError, Visitor};
 use outbox_migrations::{quote_identifier, quote_literal};
 use sqlx::postgres::PgRow;
@@ -13,12 +14,14 @@ use crate::schema::admin_db::AdminDb;
 use crate::sql::{self, VISITORS};
 
 /// Records a visit, commits it, and returns the valid records and whether its row is new. This is
-/// one message, so that a client that hangs cannot keep its row locked.
+/// one message, so that a client that hangs cannot keep its row locked. The relays of those records
+/// are added to `roster`.
 pub(super) async fn commit(
     connection: &mut PgConnection,
     schema: &str,
     instance: &str,
     valid_for: Duration,
+    roster: &mut Roster,
 ) -> Result<(Vec<Visitor>, bool), StoreError> {
     let sql = format!(
         "insert into {}.visitor (instance, visited_at, valid_seconds) \
@@ -33,7 +36,14 @@ pub(super) async fn commit(
     let rows = connection.fetch_all(AssertSqlSafe(sql)).await;
     let read = |rows: Vec<PgRow>| {
         let (own, all) = rows.split_first().ok_or(sqlx::Error::RowNotFound)?;
-        Ok((valid(all)?, own.try_get(0)?))
+        let visitors = valid(all)?;
+        for row in all {
+            let name: String = row.try_get(0)?;
+            if visitors.iter().any(|visitor| visitor.instance == name) {
+                roster.add(name, row.try_get(4)?, None);
+            }
+        }
+        Ok((visitors, own.try_get(0)?))
     };
     rows.and_then(read).or_store(DOING)
 }

@@ -4,11 +4,12 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use chrono::DateTime;
 use futures_util::TryStreamExt;
-use outbox_core::{Destination, Seq, StoreError, Visited};
+use outbox_core::fleet::{Declared, Roster};
+use outbox_core::{Seq, StoreError, Visited};
 use outbox_migrations::{History, in_schema};
 use sqlx::postgres::PgRow;
-use sqlx::types::Json;
 use sqlx::{AssertSqlSafe, Either, Executor, PgConnection, Row};
 
 use super::DOING;
@@ -21,13 +22,15 @@ const STATE: &str = "select version from {schema}._migrations; \
      select version from {schema}._additive_migrations; \
      select last_value, is_called, date_part('epoch', clock_timestamp()), \
             pg_relation_filenode(tableoid)::text from {schema}.message_seq; \
-     select xmin::text, config, paused from {schema}.destination; \
+     select xmin::text, config::text, paused from {schema}.destination; \
      select xmin::text, destination, owner from {schema}.lease";
 
 /// What every visit reads.
 pub(super) struct State {
     /// Sorted by name, and without what [`Progress`](super::Progress) adds.
     pub(super) destinations: Vec<Visited>,
+    /// The declarations, without their leases and without any relay.
+    pub(super) roster: Roster,
     /// The last seq that was taken.
     pub(super) last_seq: Seq,
     /// The server's clock, in seconds since 1970.
@@ -78,10 +81,14 @@ impl State {
         let owner = |row: &PgRow| Ok((row.try_get(1)?, row.try_get(2)?));
         let owners = leases.iter().map(owner);
         let mut owners: HashMap<String, Option<String>> = owners.collect::<sqlx::Result<_>>()?;
-        let mut visited = Vec::new();
+        let now: f64 = sequence.try_get(2)?;
+        let (mut visited, mut roster) = (Vec::new(), Roster::default());
+        roster.now = DateTime::from_timestamp_micros((now * 1e6) as i64).unwrap_or_default();
         for row in destinations {
-            let Json(destination): Json<Destination> = row.try_get(1)?;
-            let mut one = Visited::new(destination);
+            let declared = Declared::parse(row.try_get(1)?, 0, (0, false));
+            let declared = declared.map_err(|error| sqlx::Error::Decode(error.into()))?;
+            let mut one = Visited::new(declared.destination.clone());
+            roster.destinations.push(declared);
             one.paused = row.try_get(2)?;
             one.owner = owners.remove(&one.destination.name).flatten();
             visited.push(one);
@@ -96,7 +103,8 @@ impl State {
                 false => 0,
             },
             timer_in: due_in(timer)?,
-            now: sequence.try_get(2)?,
+            now,
+            roster,
             row_versions: row_versions.collect::<sqlx::Result<_>>()?,
         })
     }
