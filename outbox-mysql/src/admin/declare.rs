@@ -1,10 +1,12 @@
 //! Declares destinations and their routes.
 
+use outbox_core::fleet::Amendment;
 use outbox_core::store_rules::{Declaration, check_destination};
 use outbox_core::{BrokerChange, Destination, Seq, Start, StoreError, TopicPattern};
 use uuid::Uuid;
 
 use super::audit::AuditedTransaction;
+use super::catch_up;
 use crate::connect::pool::Db;
 use crate::error::other;
 use crate::handle::MySqlStore;
@@ -20,38 +22,60 @@ pub(crate) async fn declare(
     store: &MySqlStore,
     destinations: &[Destination],
 ) -> Result<(), StoreError> {
-    for destination in destinations {
+    let wanted: Vec<_> = destinations.iter().map(|one| (one, None)).collect();
+    write(store, &wanted).await.map(drop)
+}
+
+/// A destination, and its amendment if a relay's settings come with it.
+pub(super) type Wanted<'a> = (&'a Destination, Option<&'a Amendment>);
+
+/// Returns the number of skipped messages that it queued, or `None` if an amendment is outdated.
+pub(super) async fn write(
+    store: &MySqlStore,
+    wanted: &[Wanted<'_>],
+) -> Result<Option<u64>, StoreError> {
+    for (destination, _) in wanted {
         check_destination(destination)?;
     }
     let known = declared(&mut store.db(CONTEXT).await?).await?;
-    let depends_on_last_seq = |new: &Destination| match find(&known, new) {
+    let depends_on_last_seq = |(new, _): &Wanted<'_>| match find(&known, new) {
         Some((old, _)) => old.patterns != new.patterns,
         None => new.start != Start::Beginning,
     };
     // A message that was committed before a change must have its seq before it, too.
-    if destinations.iter().any(depends_on_last_seq) {
+    if wanted.iter().any(depends_on_last_seq) {
         store.sequencer().catch_up().await?;
     }
     let mut tx = AuditedTransaction::begin(store, CONTEXT).await?;
     let mut known = declared(&mut tx).await?;
     // Searching for a start takes time, so it comes before the sequencer is locked out.
     let mut starts = Vec::new();
-    for destination in destinations {
+    for (destination, amendment) in wanted {
+        if let Some(amendment) = amendment {
+            let stored = stored(&mut tx, &destination.name).await?;
+            if !amendment.applies_to(stored.as_ref().map(|(json, _)| json.as_str())) {
+                return tx.commit().await.map(|()| None);
+            }
+        }
         starts.push(match find(&known, destination) {
             None => start(&mut tx, destination.start).await?,
             Some(_) => 0,
         });
     }
-    for (destination, cursor) in destinations.iter().zip(starts) {
+    let mut queued = 0;
+    for (&(destination, amendment), cursor) in wanted.iter().zip(starts) {
         match find(&known, destination) {
-            Some((old, paused)) => change(&mut tx, old, *paused, destination).await?,
+            Some((old, paused)) => change(&mut tx, old, *paused, (destination, amendment)).await?,
             None => {
-                create(&mut tx, destination, cursor).await?;
+                create(&mut tx, (destination, amendment), cursor).await?;
                 known.push((destination.clone(), destination.paused));
             }
         }
+        for (pattern, from) in amendment.iter().flat_map(|one| &one.catch_up) {
+            queued += catch_up::send(&mut tx, destination, pattern, *from).await?;
+        }
     }
-    tx.commit().await
+    tx.commit().await.map(|()| Some(queued))
 }
 
 fn find<'a>(
@@ -96,7 +120,7 @@ async fn start(db: &mut Db, start: Start) -> Result<Seq, StoreError> {
 
 async fn create(
     tx: &mut AuditedTransaction,
-    destination: &Destination,
+    (destination, amendment): Wanted<'_>,
     cursor: Seq,
 ) -> Result<(), StoreError> {
     let name = &destination.name;
@@ -116,7 +140,7 @@ async fn create(
          insert ignore into outbox_progress (destination, start_seq, cursor_seq, settled_at) \
          values ({name}, {cursor}, {cursor}, utc_timestamp(6))",
         name,
-        config = json(&plan.config)?,
+        config = text(plan.json(None, amendment, (cursor, cursor)))?,
         paused = plan.paused,
         publisher,
         epoch = epoch.unwrap_or(0),
@@ -150,10 +174,11 @@ async fn change(
     tx: &mut AuditedTransaction,
     old: &Destination,
     paused: bool,
-    new: &Destination,
+    (new, amendment): Wanted<'_>,
 ) -> Result<(), StoreError> {
     let routed: Vec<String> = old.patterns.iter().map(ToString::to_string).collect();
-    let Some(plan) = Declaration::update(new, old, paused, &routed) else {
+    let plan = Declaration::update(new, old, paused, &routed);
+    let Some(plan) = plan.or_else(|| amendment.map(|_| Declaration::keep(old, paused))) else {
         return Ok(());
     };
     let name = &new.name;
@@ -161,21 +186,31 @@ async fn change(
     if plan.paused != paused {
         tx.note_pause(name, plan.paused).await?;
     }
-    let config = replacement(tx, name, &plan.config).await?;
+    // Operators lock the destination before the sequencer's head.
     tx.run(sql!(
-        "update outbox_destination \
-            set config = {config}, paused = {paused}, control_version = control_version + 1 \
+        "update outbox_destination set paused = {paused}, control_version = control_version + 1 \
           where name = {name}",
-        config,
         paused = plan.paused,
         name
     ))
     .await?;
+    let last = change_routes(tx, name, &plan).await?;
+    let (json, cursor) = stored(tx, name).await?.unwrap_or_default();
+    let update = sql!(
+        "update outbox_destination set config = {config} where name = {name}",
+        config = text(plan.json(Some(&json), amendment, (cursor, last)))?,
+        name
+    );
+    tx.run(update).await.map(drop)
+}
+
+/// Returns the seq after which the new routes begin, or 0 if no route changes.
+async fn change_routes(db: &mut Db, name: &str, plan: &Declaration) -> Result<Seq, StoreError> {
     if plan.close.is_empty() && plan.open.is_empty() {
-        return Ok(());
+        return Ok(0);
     }
-    let last = routes::begin_change(tx).await?;
-    tx.run(sql!(
+    let last = routes::begin_change(db).await?;
+    db.run(sql!(
         "update outbox_route set to_seq = {last} \
           where destination = {name} and to_seq is null and pattern in ({patterns}); \
          delete from outbox_route where destination = {name} and to_seq < from_seq",
@@ -184,7 +219,8 @@ async fn change(
         patterns = Sql::list(&plan.close)
     ))
     .await?;
-    open_routes(tx, name, &plan.open, last + 1).await
+    open_routes(db, name, &plan.open, last + 1).await?;
+    Ok(last)
 }
 
 pub(super) async fn open_routes(
@@ -210,16 +246,20 @@ pub(super) async fn replacement(
     name: &str,
     new: &Destination,
 ) -> Result<String, StoreError> {
-    let query = sql!(
+    let (json, cursor) = stored(db, name).await?.unwrap_or_default();
+    text(BrokerChange::declaration(&json, new, cursor))
+}
+
+/// Returns the declaration of `name` as it is stored, and its cursor.
+pub(super) async fn stored(db: &mut Db, name: &str) -> Result<Option<(String, Seq)>, StoreError> {
+    db.optional(sql!(
         "select d.config, coalesce(p.cursor_seq, 0) from outbox_destination d \
            left join outbox_progress p on p.destination = d.name where d.name = {name}",
         name
-    );
-    let (stored, cursor): (String, Seq) = db.one(query).await?;
-    let json = BrokerChange::declaration(&stored, new, cursor);
-    Ok(json.map_err(|e| other(CONTEXT, e))?.to_string())
+    ))
+    .await
 }
 
-fn json(destination: &Destination) -> Result<String, StoreError> {
-    serde_json::to_string(destination).map_err(|e| other(CONTEXT, e))
+fn text(json: serde_json::Result<serde_json::Value>) -> Result<String, StoreError> {
+    Ok(json.map_err(|e| other(CONTEXT, e))?.to_string())
 }

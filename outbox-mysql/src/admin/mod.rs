@@ -2,6 +2,7 @@
 
 pub(crate) mod adopt;
 pub(crate) mod audit;
+mod catch_up;
 pub(crate) mod census;
 pub(crate) mod declare;
 mod dedup;
@@ -9,6 +10,7 @@ pub(crate) mod disk;
 pub(crate) mod doctor;
 pub(crate) mod edit;
 mod erase;
+mod fleet;
 pub(crate) mod import;
 mod inspect;
 pub(crate) mod landmarks;

@@ -5,6 +5,7 @@ mod listing;
 mod opening;
 pub(crate) mod report;
 mod requested;
+pub(crate) mod roster;
 pub(crate) mod session;
 mod settle;
 mod unrouted;

@@ -253,7 +253,11 @@ impl Session for MySqlSession {
         if self.routes.version != progress.routes_version {
             let (version, name) = (&progress.routes_version, &self.lease.destination);
             self.routes = self.store.routes(&mut db, version, name).await?;
-            self.own_routes = self.routes.of(name);
+            let before = std::mem::replace(&mut self.own_routes, self.routes.of(name));
+            if self.own_routes.reach_back(&before, self.read_to) {
+                // Skipped messages have got delivery records, which only a new session loads.
+                return Err(other(CONTEXT, "the destination's routes have changed"));
+            }
         }
         let rows = self
             .read(&mut db, &mut page, progress.durable_seq, limit)

@@ -79,6 +79,7 @@ async fn visit(db: &mut Db, instance: &str, valid_for: Duration) -> Result<Visit
     check_version(db).await?;
     visit.destinations = destinations(db).await?;
     visit.visitors = visitors(db).await?;
+    visit.roster = Some(super::roster::of_visitors(db).await?);
     visit.timer_in = timers::next_in(db).await?;
     db.commit().await?;
     visit.visitors.retain(|one| one.instance != instance);
@@ -107,7 +108,8 @@ fn record(instance: &str, valid_for: Duration) -> Sql {
             instance
         ),
         micros => sql!(
-            "insert into outbox_visit values ({instance}, utc_timestamp(6), {micros}) \
+            "insert into outbox_visit (instance, visited_at, valid_for) \
+             values ({instance}, utc_timestamp(6), {micros}) \
                  on duplicate key update visited_at = utc_timestamp(6), valid_for = {micros}",
             instance,
             micros

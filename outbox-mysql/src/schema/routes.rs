@@ -60,6 +60,16 @@ impl Routes {
         }
     }
 
+    /// Returns whether a closed route that `before` lacks begins at or below `seq`.
+    pub(crate) fn reach_back(&self, before: &Self, seq: Seq) -> bool {
+        let is_known = |new: &Route| {
+            let mut known = before.all.iter();
+            known.any(|old| (&old.pattern, old.from) == (&new.pattern, new.from))
+        };
+        let mut closed = self.all.iter().filter(|route| route.to.is_some());
+        closed.any(|route| route.from <= seq && !is_known(route))
+    }
+
     /// Returns an SQL condition for [`Routes::cover`], for messages from seq `from` on.
     pub(crate) fn condition(&self, from: Seq) -> Sql {
         let routes = self

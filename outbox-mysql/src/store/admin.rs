@@ -121,6 +121,10 @@ impl Admin for MySqlStore {
         import::position(&mut self.db("read the import's position").await?, source).await
     }
 
+    fn fleet(&self) -> Option<&dyn outbox_core::fleet::Fleet> {
+        Some(self)
+    }
+
     fn open_alerts(&self) -> Option<&dyn outbox_core::OpenAlerts> {
         Some(self)
     }
