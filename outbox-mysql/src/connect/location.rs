@@ -27,6 +27,19 @@ impl Location {
         (&self.server, self.started) == (&now.server, now.started)
             && (self.process.is_none() || self.process == now.process)
     }
+
+    /// Returns whether `now` is this server after a restart, at the same local address of another
+    /// machine. Each pod has a name of its own, and its proxy leads to the same server.
+    pub(crate) fn is_behind_a_new_proxy(&self, now: &Self) -> bool {
+        let local = |place: &String| Some(place.rsplit_once(" on ")?.0.to_owned());
+        let is_known = |address: String| {
+            self.places
+                .iter()
+                .any(|p| local(p).as_ref() == Some(&address))
+        };
+        (&self.server, &self.process) == (&now.server, &now.process)
+            && now.places.first().and_then(local).is_some_and(is_known)
+    }
 }
 
 impl std::fmt::Display for Location {

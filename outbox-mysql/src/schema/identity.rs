@@ -9,6 +9,7 @@
 //! | another database name | a dump was loaded elsewhere | stop until `outbox adopt` |
 //! | the same running server | nothing changed | continue; a new address is recorded |
 //! | a new start, at a known address | a restart | continue |
+//! | a new start on the same machine and directory, through a new pod's proxy | a restart | continue |
 //! | another server, at a known address | a failover | a new history starts |
 //! | a new start or server, at a new address | moved, or a copy | stop until `outbox adopt` |
 //!
@@ -96,7 +97,8 @@ impl Identity {
         };
         let is_known_address = was.places.contains(&here.places[0]);
         let is_same_run = was.is_same_run(here);
-        if was.database != here.database || !(is_known_address || is_same_run) {
+        let is_found_again = is_known_address || is_same_run || was.is_behind_a_new_proxy(here);
+        if was.database != here.database || !is_found_again {
             return Err(format!(
                 "the store was last opened in {was}, but this is {here}. Either this is a copy, or \
                  the store has moved"
@@ -243,6 +245,22 @@ mod tests {
         let same = resolved(Some("one"), "one", "b").expect("a new address");
         assert_eq!(same.places, ["a", "b"]);
         resolved(Some("one"), "restarted", "a").expect("a known address");
+    }
+
+    #[test]
+    fn restarted_server_is_known_through_the_proxy_of_a_new_pod() {
+        let at = |place: &str, started, process: &str| Location {
+            database: "shop".to_owned(),
+            server: "1".to_owned(),
+            started,
+            process: Some(process.to_owned()),
+            places: vec![place.to_owned()],
+        };
+        let was = at("localhost:3306 on pod-1", 7, "one");
+        assert!(was.is_behind_a_new_proxy(&at("localhost:3306 on pod-2", 8, "one")));
+        assert!(!was.is_behind_a_new_proxy(&at("localhost:3306 on laptop", 8, "copy")));
+        assert!(!was.is_behind_a_new_proxy(&at("localhost:3307 on pod-2", 8, "one")));
+        assert!(!was.is_behind_a_new_proxy(&at("db:3306", 8, "one")));
     }
 
     #[test]

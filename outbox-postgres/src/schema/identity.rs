@@ -13,6 +13,9 @@
 //! | new start time, new address | moved, or a copy | stop until `outbox adopt` |
 //! | continuing on a new timeline | promoted: recent commits may be lost | *inherit* the history |
 //!
+//! A local address is another one on each machine, so what is [behind it](super::local) is recorded
+//! as an address too.
+//!
 //! An inherited history lets brokers drop the duplicates of a switchover. If a broker holds
 //! something that the promoted server lacks, the relay reports it and a new history starts
 //! ([`diverged`]). The next restart ends the inheritance, so that a restored snapshot or a clone
@@ -33,6 +36,7 @@ use sqlx::{PgConnection, Row};
 use uuid::Uuid;
 
 use super::admin_db::AdminDb;
+use super::local;
 use crate::connect::wal::{UNKNOWN_TIMELINE, Wal};
 use crate::error::{OrStoreError, corrupt};
 use crate::sql::{IDENTITY, IDENTITY_LEASE, IDENTITY_NOTE, IDENTITY_UPGRADED, Statements};
@@ -87,6 +91,8 @@ pub(crate) struct Identity {
     pub(crate) here: Location,
     /// The names that release 3d6b46d left in the progress rows; read only while `known` is `None`.
     former_names: Vec<String>,
+    /// The IP address at which the server has accepted this connection.
+    server_ip: Option<String>,
 }
 
 impl Identity {
@@ -131,16 +137,27 @@ impl Identity {
             known: known.transpose()?,
             here: location(0)?,
             former_names: Vec::new(),
+            server_ip: row.try_get(12)?,
         })
     }
 
     /// Returns the identity to store when a relay opens the store at `address`, or the reason why
     /// it must not.
     pub(crate) fn find(&self, address: &str) -> Result<StoredIdentity, String> {
-        match &self.known {
-            Some(known) => known.find(&self.here, address),
-            None => self.first(address),
+        let behind = local::behind(address, self.server_ip.as_deref());
+        let mut now = match (&self.known, &behind) {
+            (Some(known), Some(behind)) if known.addresses.contains(behind) => {
+                known.find(&self.here, behind)?.find(&self.here, address)?
+            }
+            (Some(known), _) => known.find(&self.here, address)?,
+            (None, _) => self.first(address)?,
+        };
+        if let Some(behind) = behind.filter(|behind| !now.addresses.contains(behind)) {
+            now.addresses.insert(now.addresses.len() - 1, behind);
+            let surplus = now.addresses.len().saturating_sub(ADDRESSES_MAX);
+            now.addresses.drain(..surplus);
         }
+        Ok(now)
     }
 
     /// The first identity of a store that is new, or that was upgraded from release 3d6b46d.
@@ -417,6 +434,7 @@ mod tests {
             known: Some(known.clone()),
             here: here.clone(),
             former_names: Vec::new(),
+            server_ip: None,
         };
         identity.find(address)
     }
@@ -427,6 +445,7 @@ mod tests {
             known: None,
             here: location(1),
             former_names: Vec::new(),
+            server_ip: None,
         };
         let (one, other) = (new.find("a"), new.find("a"));
         assert_ne!(one.expect("new").history, other.expect("new").history);

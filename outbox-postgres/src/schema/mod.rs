@@ -11,6 +11,7 @@ pub(crate) mod admin_db;
 pub(crate) mod erased;
 pub(crate) mod history;
 pub(crate) mod identity;
+mod local;
 pub(crate) mod preconditions;
 pub(crate) mod recovery;
 pub(crate) mod role;
