@@ -1,5 +1,7 @@
 //! An address from the configuration: parsed once, and never shown with its secrets.
 
+mod shape;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
