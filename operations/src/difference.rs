@@ -1,6 +1,7 @@
-//! Compares the configured destinations with the store's. The last declaration wins, so a relay
-//! that starts with an outdated file removes topics from the running relays.
+//! Compares the configured destinations with the store's, to show what a relay with this
+//! configuration would change.
 
+use outbox_core::fleet::{Settings, Shape};
 use outbox_core::{Admin, Destination};
 use serde::Serialize;
 
@@ -24,6 +25,12 @@ pub struct Configured {
     pub destination: Destination,
     /// Whether its `start` is set explicitly.
     pub says_start: bool,
+    /// Whether a topic that is added to it also gets its earlier messages, if the first of them is
+    /// less than an hour old. Default no: they are reported, and an operator sends them.
+    pub catches_up: bool,
+    /// Where its broker sends, if the destination's URL does not say all of that.
+    #[doc(hidden)]
+    pub shape: Option<Shape>,
 }
 
 impl Configured {
@@ -32,6 +39,24 @@ impl Configured {
         Self {
             destination,
             says_start,
+            catches_up: false,
+            shape: None,
+        }
+    }
+
+    /// Returns it as a relay publishes it. `store` is the name that the store's messages carry.
+    #[doc(hidden)]
+    pub fn settings(&self, store: Option<&str>) -> Settings {
+        let shape = self.shape.clone();
+        let mut shape = shape.unwrap_or_else(|| Shape::of(&self.destination.broker));
+        if let Some(name) = store {
+            shape.set_store(name);
+        }
+        Settings {
+            destination: self.destination.clone(),
+            shape,
+            catches_up: self.catches_up,
+            proposal: None,
         }
     }
 }
@@ -55,7 +80,7 @@ pub async fn find(
     configuration: &Configuration,
 ) -> Result<Vec<Difference>, Error> {
     let stored = admin.declared().await?;
-    let of_file = configuration.destinations.iter().map(|d| &d.destination);
+    let of_file = configuration.destinations.iter();
     let renamed = renamed(configuration, &stored).map(|(old, new)| Difference {
         destination: new.to_owned(),
         changes: vec![format!(
@@ -63,9 +88,21 @@ pub async fn find(
              the relay will not start"
         )],
     });
-    let changes = |ours: &Destination| {
+    let roster = match admin.fleet() {
+        Some(fleet) => fleet.roster().await.ok(),
+        None => None,
+    };
+    let changes = |configured: &Configured| {
+        let ours = &configured.destination;
         let stored = stored.iter().find(|stored| stored.name == ours.name)?;
-        let changes = ours.changes(stored);
+        let mut changes = ours.changes(stored);
+        // Another URL is reported already.
+        let declared = roster
+            .as_ref()
+            .and_then(|roster| roster.declared(&ours.name));
+        if let Some(declared) = declared.filter(|_| ours.broker == stored.broker) {
+            changes.extend(declared.mismatches(&configured.settings(declared.store())));
+        }
         (!changes.is_empty()).then(|| Difference {
             destination: ours.name.clone(),
             changes,

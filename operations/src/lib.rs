@@ -52,6 +52,8 @@ pub mod disk;
 pub mod doctor;
 pub mod erase;
 pub mod failures;
+#[doc(hidden)]
+pub mod fleet;
 pub mod history;
 pub mod letters;
 pub mod locks;

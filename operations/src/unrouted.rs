@@ -82,6 +82,7 @@ pub async fn resend(
         return Err(Error::Uncovered { topic: found.topic });
     }
     let messages = admin.resend_unrouted(topic, &destinations).await?;
+    crate::fleet::recount(admin).await?;
     Ok(Done {
         topic: found.topic,
         done: "requested",

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use chrono::{DateTime, SecondsFormat, Utc};
+use outbox_core::fleet::Roster;
 use outbox_core::{
     Admin, AlertKind, Count, DeliveryState, ExceptionFilter, ExceptionRow, Figure, FiringAlert,
     OpenAlert, Reading, Served, Status, StoreError, Tally, Visitor,
@@ -43,6 +44,8 @@ pub struct Observed {
     pub(super) served: Option<Vec<Served>>,
     /// The landmark of each consumer.
     pub(super) landmarks: BTreeMap<String, Landmark>,
+    /// The declarations and the relays' configurations, if the store keeps them.
+    pub(super) roster: Option<Roster>,
     /// The tallies that were read with the status, if any were.
     counted: Option<Vec<Tally>>,
 }
@@ -161,6 +164,7 @@ impl Observed {
             visitors: Vec::new(),
             served: None,
             landmarks: BTreeMap::new(),
+            roster: None,
             counted: None,
         }
     }
@@ -183,8 +187,14 @@ impl Observed {
                     self.served = Some(admin.destinations().await?);
                 }
                 self.read_waiting(admin).await?;
-                // A login that was granted single tables may lack this one.
+                // A login that was granted single tables may lack those of these two.
                 self.landmarks = restored::read(admin).await.unwrap_or_default();
+                if let Some(fleet) = admin.fleet() {
+                    self.roster = match fleet.roster().await {
+                        Err(StoreError::Refused { .. }) => None,
+                        roster => Some(roster?),
+                    };
+                }
                 let mut alerts = admin.alerts().await?;
                 alerts.extend(unwatched_losses(admin, &alerts).await);
                 Ok::<_, crate::Error>(alerts)

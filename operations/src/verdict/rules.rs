@@ -3,7 +3,8 @@
 use chrono::{DateTime, SecondsFormat, TimeDelta, Utc};
 use outbox_core::store_rules::{finding, unknown_finding, unrouted_finding};
 use outbox_core::{
-    Count, DestinationStatus, Figure, Finding, FiringAlert, Severity, Status, Tally, waiting_text,
+    Count, DestinationStatus, Figure, Finding, FiringAlert, Severity, Status, Tally, fleet,
+    waiting_text,
 };
 
 use super::{Check, Observed, Retrying, State, consumers, visited};
@@ -77,6 +78,11 @@ fn delivery(status: &Status, observed: &Observed) -> Vec<Check> {
             ..check
         }));
     }
+    let of_relays = observed.roster.iter().flat_map(fleet::findings);
+    checks.extend(of_relays.map(|(destination, finding)| Check {
+        destination: Some(destination),
+        ..finding.into()
+    }));
     checks
 }
 
