@@ -42,6 +42,7 @@ pub use alerts::{CommandSink, InvalidWebhook, WebhookFormat, WebhookSink};
 pub use assembly::declare::declare;
 pub use assembly::guards::check_brokers;
 pub use assembly::once::Drained;
+pub use assembly::reload::Reloader;
 pub use brokers::hold_limit::HoldLimit;
 pub use brokers::paced::Paced;
 pub use brokers::set::BrokerSet;

@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 use crate::assembly::mode::Mode;
 use crate::assembly::once::{self, Drained};
 use crate::assembly::process::Process;
+use crate::assembly::reload::Reloader;
 use crate::assembly::store::OnlyStore;
 use crate::brokers::set::BrokerSet;
 use crate::error::RelayError;
@@ -88,6 +89,12 @@ impl Relay {
         self.0.relay.brokers.clone()
     }
 
+    /// Returns a handle that changes the destinations while the relay runs. Take it after the last
+    /// `with_…` call.
+    pub fn reloader(&self) -> Reloader {
+        Reloader(self.0.relay.clone())
+    }
+
     /// Runs the guards and declares the destinations now, so that a service fails at its start
     /// instead of in a spawned task. Otherwise the relay does so when it runs.
     ///
@@ -99,9 +106,10 @@ impl Relay {
         Ok(self)
     }
 
-    /// Runs until `shutdown`. Then reading stops, what is in flight is finished and settled, and
-    /// the leases are handed over; what takes longer than the grace is abandoned, and sent again
-    /// by the next leader.
+    /// Runs until `shutdown`. It then delivers for one more heartbeat, so that another relay can
+    /// get ready. If there is none, it sends what was committed, for up to half of the grace, and
+    /// logs what remains. Then it finishes what is in flight and releases its leases. What takes
+    /// longer than the grace is abandoned, and sent again by the next leader.
     ///
     /// # Errors
     /// If it cannot run at all: an option is invalid, a port cannot be bound, the store rejects it,

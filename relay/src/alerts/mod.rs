@@ -266,6 +266,15 @@ impl Alerts {
         waits || open.own.values().any(|entry| entry.counted_at.is_none())
     }
 
+    /// Returns whether the outage of a destination's broker is firing. The subjects of stores and
+    /// servers have a colon.
+    pub(crate) fn has_broker_outage(&self) -> bool {
+        let is_destination = |subject: &String| !subject.contains(':');
+        let open = self.firing.lock();
+        let mut all = open.own.keys().filter(|id| id.kind == AlertKind::Outage);
+        all.any(|id| id.subject.as_ref().is_some_and(is_destination))
+    }
+
     /// Returns the firing alerts that a relay reports beside its heartbeat.
     pub(crate) fn firing(&self) -> Vec<FiringAlert> {
         self.firing.reported()

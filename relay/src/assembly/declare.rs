@@ -13,6 +13,9 @@ use crate::logger;
 /// Declares `destinations` with the guards of a relay's start. Call it before
 /// [`BrokerSet::replace`](crate::BrokerSet::replace). `instance` is that relay's name.
 ///
+/// The change applies at once, also beside relays with other settings. To wait for those, use
+/// [`Reloader`](crate::Reloader) instead.
+///
 /// # Errors
 /// [`RelayError::Renamed`], or the store's error. The store rejects a log directory that lacks the
 /// messages sent so far. Its earlier destinations are then restored.
@@ -23,12 +26,7 @@ pub async fn declare(
     instance: &str,
 ) -> Result<(), RelayError> {
     let stored = admin.declared().await?;
-    let mut configuration = Configuration::default();
-    configuration.destinations = destinations.to_vec();
-    if let Some((old, new)) = renamed(&configuration, &stored) {
-        let (old, new) = (old.to_owned(), new.to_owned());
-        return Err(RelayError::Renamed { old, new });
-    }
+    reject_new_name(destinations, &stored)?;
     let wanted: Vec<_> = destinations.iter().map(|d| d.destination.clone()).collect();
     let changed: Vec<_> = wanted
         .iter()
@@ -50,6 +48,20 @@ pub async fn declare(
         log_change(destination, &changes.join("; "), &running);
     }
     Ok(())
+}
+
+/// Rejects a new destination that looks like one of `stored` under another name.
+pub(super) fn reject_new_name(
+    destinations: &[Configured],
+    stored: &[Destination],
+) -> Result<(), RelayError> {
+    let mut configuration = Configuration::default();
+    configuration.destinations = destinations.to_vec();
+    let Some((old, new)) = renamed(&configuration, stored) else {
+        return Ok(());
+    };
+    let (old, new) = (old.to_owned(), new.to_owned());
+    Err(RelayError::Renamed { old, new })
 }
 
 /// Returns whether [`declare`] would add or change a destination.

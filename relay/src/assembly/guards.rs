@@ -11,6 +11,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::declare::{compare_logs, declare, differs};
+use super::propose::{leadable, propose};
 use crate::error::RelayError;
 use crate::leadership::store_relay::StoreRelay;
 use crate::logger;
@@ -50,17 +51,20 @@ pub(crate) async fn run(relay: &StoreRelay, opening: Opening) -> Result<(), Rela
     if is_first && options.checks_brokers {
         enforce(relay, check_brokers(&brokers).await)?;
     }
-    let declares = !destinations.is_empty()
-        && (opening == Opening::Start || differs(&*admin, destinations).await?);
-    if declares {
+    let is_start = opening == Opening::Start;
+    let declares = !destinations.is_empty();
+    if let Some(fleet) = admin.fleet() {
+        let _turn = relay.membership.turn.lock().await;
+        propose(relay, (&*admin, fleet), (destinations, &brokers), !is_start).await?;
+    } else if declares && (is_start || differs(&*admin, destinations).await?) {
         declare(&*admin, destinations, &brokers, &relay.options.instance).await?;
-    } else if is_first {
-        match compare_logs(&*admin, &brokers).await {
+    }
+    if is_first {
+        match compare_logs(&*admin, &leadable(relay, &brokers)).await {
+            Err(rejected) if declares && is_start => return Err(rejected.into()),
             Err(rejected @ StoreError::Refused { .. }) => enforce(relay, Err(rejected.into()))?,
             compared => compared?,
         }
-    }
-    if is_first {
         record_name(relay, &*admin).await?;
     }
     Ok(())

@@ -91,8 +91,8 @@ impl PeriodicJob {
         let (quiet, stop) = (Quiet::new(options.poll_idle), services.stop.clone());
         match self {
             Self::Maintenance => {
-                if let Some(keeper) = Maintainer::new(options, relay.max_bytes, scope) {
-                    services.spawn(keeper.run(store, options.clock.clone(), quiet, stop));
+                if let Some(keeper) = Maintainer::new(options, scope) {
+                    services.spawn(keeper.run(relay.clone(), quiet, stop));
                 }
             }
             Self::Reconciliation => {
@@ -115,7 +115,7 @@ impl PeriodicJob {
             }
             Self::History => {
                 if let Some(recorder) = history::Recorder::new(relay) {
-                    services.spawn(recorder.run(stop));
+                    services.spawn(recorder.run(scope.health.clone(), stop));
                 }
             }
             Self::Timers => {
@@ -146,9 +146,9 @@ pub(crate) struct Rounds {
 }
 
 impl Rounds {
-    pub fn new(options: &RelayOptions, max_bytes: Option<u64>, scope: &Scope) -> Self {
+    pub fn new(options: &RelayOptions, scope: &Scope) -> Self {
         Self {
-            keeper: Maintainer::new(options, max_bytes, scope),
+            keeper: Maintainer::new(options, scope),
             checker: Checker::new(scope),
             watcher: Watcher::new(scope),
             alerts: AlertKeeper::new(scope),
@@ -179,11 +179,11 @@ impl Rounds {
         ) {
             self.alerts.prepare(relay).await;
         }
-        let (store, scope) = (&*relay.store, &self.scope);
+        let scope = &self.scope;
         match job {
             PeriodicJob::Maintenance => {
                 if let Some(keeper) = &mut self.keeper {
-                    keeper.finish(store, &*relay.options.clock).await;
+                    keeper.finish(relay).await;
                 }
             }
             PeriodicJob::Consumers => self.watcher.round(inboxes::watched(relay, scope)).await,

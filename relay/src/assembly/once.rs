@@ -109,9 +109,21 @@ pub(crate) async fn conclude(
     stop: &CancellationToken,
 ) -> Drained {
     let timeout = relay.options.shutdown_grace / limits::SETTLE_RESERVE_DIVISOR;
-    let drained = result(&*relay.store, situation, began, timeout).await;
+    let mut drained = result(&*relay.store, situation, began, timeout).await;
+    drained.stopped = drained.stopped.or_else(|| mismatch(relay));
     stop.run_until_cancelled(rounds.after_delivery(relay)).await;
     drained
+}
+
+/// Describes a destination that the run has left alone, because it differs from the declaration.
+fn mismatch(relay: &StoreRelay) -> Option<String> {
+    relay.brokers.current().into_keys().find_map(|name| {
+        let differences = relay.membership.mismatch(&name)?;
+        Some(format!(
+            "lead destination {name:?}: it is declared with other settings, and {differences}. \
+             Hint: see `outbox status`"
+        ))
+    })
 }
 
 /// Returns the result of a run that `began` then. A message that was enqueued later is no backlog

@@ -1,5 +1,6 @@
 //! Runs the guards, the supervisor and the jobs for the only store of a process.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use outbox_core::{Class, StoreError};
@@ -11,6 +12,7 @@ use super::jobs::{PeriodicJob, Rounds, warn_of_unreconciled};
 use super::once::{self, Drained, Finish};
 use crate::error::RelayError;
 use crate::jobs::open_alerts::while_saving;
+use crate::leadership::name;
 use crate::leadership::scope::Scope;
 use crate::leadership::store_relay::StoreRelay;
 use crate::leadership::supervisor::Supervisor;
@@ -34,21 +36,39 @@ impl OnlyStore {
         shutdown: &CancellationToken,
     ) -> Result<(), RelayError> {
         telemetry::register(self.relay.brokers.current().keys(), &scope.gauges);
-        // Dropping the wait is like a crash: the next start repeats the guards.
-        tokio::select! {
-            biased;
-            checked = self.wait_for_store(scope, None) => checked?,
-            () = shutdown.cancelled() => return Ok(()),
+        loop {
+            // Dropping the wait is like a crash: the next start repeats the guards.
+            tokio::select! {
+                biased;
+                checked = self.wait_for_store(scope, None) => checked?,
+                () = shutdown.cancelled() => return Ok(()),
+            }
+            let (mut services, timers) = (Services::default(), shutdown.child_token());
+            for job in PeriodicJob::ALL {
+                job.spawn(&self.relay, scope, &mut services, &timers);
+            }
+            let ended = Supervisor::new(&self.relay, scope)
+                .supervise(shutdown, None)
+                .await;
+            timers.cancel();
+            services.end().await;
+            if !ended.has_lost_name || shutdown.is_cancelled() {
+                return Ok(());
+            }
+            self.change_name();
         }
-        let mut services = Services::default();
-        for job in PeriodicJob::ALL {
-            job.spawn(&self.relay, scope, &mut services, shutdown);
-        }
-        Supervisor::new(&self.relay, scope, shutdown)
-            .supervise(shutdown, None)
-            .await;
-        services.end().await;
-        Ok(())
+    }
+
+    fn change_name(&mut self) {
+        let options = Arc::make_mut(&mut self.relay.options);
+        let name = name::with_suffix(&options.instance);
+        tracing::warn!(
+            target: logger::STORE_RELAY,
+            configured = options.instance,
+            name,
+            "another relay is running under this relay's name, so this one takes another"
+        );
+        options.instance = name;
     }
 
     /// Delivers and does each job until nothing is left to do, or until `stop`.
@@ -73,13 +93,13 @@ impl OnlyStore {
         stop: &CancellationToken,
     ) -> Result<Drained, RelayError> {
         let relay = &self.relay;
-        let mut rounds = Rounds::new(&relay.options, relay.max_bytes, scope);
+        let mut rounds = Rounds::new(&relay.options, scope);
         stop.run_until_cancelled(rounds.before_delivery(relay))
             .await
             .transpose()?;
         let mut finish = Finish::default();
         let mut is_over = |situation: &Situation| finish.is_reached(situation);
-        let mut supervisor = Supervisor::new(relay, scope, stop);
+        let mut supervisor = Supervisor::new(relay, scope);
         let beside = stop.run_until_cancelled(rounds.beside_delivery(relay));
         let supervise = supervisor.supervise(stop, Some(&mut is_over));
         let (ended, _) = tokio::join!(biased; supervise, beside);
@@ -140,6 +160,9 @@ impl OnlyStore {
     /// relays never count on one that a guard rejects.
     async fn enter(&mut self, timeout: Duration) -> Result<(), RelayError> {
         self.guard(timeout).await?;
+        while !bounded_by(limits::STORE_CALL_MAX, "check", name::take(&self.relay)).await? {
+            self.change_name();
+        }
         let beat = self.relay.store.beat(&self.relay.options.instance);
         bounded_by(timeout, "check", beat).await?;
         Ok(())

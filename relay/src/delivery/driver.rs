@@ -34,6 +34,8 @@ pub(crate) struct Driver {
     /// The time that is reserved for the next settle.
     settle_slot: Option<Instant>,
     reported: Option<(BrokerCondition, Instant)>,
+    /// Since when the broker has rejected every message.
+    rejected_since: Option<Instant>,
     /// By the store's clock.
     began: DateTime<Utc>,
     /// The end of the first page after which only messages follow that are newer than this driver.
@@ -79,6 +81,7 @@ impl Driver {
             settled_at: None,
             settle_slot: None,
             reported: None,
+            rejected_since: None,
             began: context.clock.now(),
             start: None,
             has_earlier_alerts: true,
@@ -104,8 +107,12 @@ impl Driver {
     pub(crate) async fn run(&mut self, mut session: Box<dyn Session>) -> Ended {
         let (now, targets) = (self.now(), self.context.broker.targets());
         self.machine.open(session.opened(), targets, now);
+        self.context.progress.resumes_at(session.opened());
         self.pace = Pace::new(self.context.commons.polls.clone(), session.opened().cursor);
         let (Ok(ended) | Err(ended)) = self.work(&mut *session).await;
+        if matches!(ended, Ended::Stalled) {
+            (self.context.progress).stalled_at(self.machine.cursor(), session.opened());
+        }
         drop(session);
         if !matches!(ended, Ended::Changed) {
             // Calls must end before the next session sends the same messages, or copies could mix.
@@ -337,6 +344,8 @@ impl Driver {
         }
         self.context.watch_lag(self.machine.oldest());
         let condition = self.machine.condition();
+        self.rejected_since =
+            (condition.rejected.as_ref()).map(|_| self.rejected_since.unwrap_or(now.at));
         if self.machine.is_idle() || condition.down.is_some() {
             self.paging = None;
         }

@@ -5,9 +5,12 @@ use std::time::Duration;
 
 use outbox_core::Admin;
 use outbox_operations::{Error, history};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::leadership::store_relay::StoreRelay;
+use crate::limits;
+use crate::monitoring::health::Health;
 use crate::options::TextAdapter;
 
 /// A relay with a longer idle poll is meant to let its database sleep.
@@ -29,14 +32,28 @@ impl Recorder {
         })
     }
 
-    /// Records until `stop`. A sample that is dropped then is missing from the charts.
-    pub async fn run(self, stop: CancellationToken) {
+    /// Records until `stop`, except while this relay stands by. A sample that is dropped then is
+    /// missing from the charts.
+    pub async fn run(self, health: Health, stop: CancellationToken) {
         // The supervisor reports an unavailable store.
         let failed = |error: Error| {
             let error = (self.adapt_text)(&error.to_string());
             tracing::debug!(error, "failed to record the history");
         };
-        stop.run_until_cancelled(history::record(&*self.admin, failed))
-            .await;
+        let until = async |is_standby: bool| {
+            while health.is_standby() != is_standby {
+                sleep(limits::TICK).await;
+            }
+        };
+        let rounds = async {
+            loop {
+                tokio::select! {
+                    biased;
+                    () = until(true) => until(false).await,
+                    never = history::record(&*self.admin, failed) => match never {},
+                }
+            }
+        };
+        stop.run_until_cancelled(rounds).await;
     }
 }

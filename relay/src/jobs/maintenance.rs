@@ -1,14 +1,16 @@
 //! The store's maintenance: creating partitions ahead, retention and rotation.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
-use outbox_core::{AlertKind, Class, Clock, Maintained, Maintenance, Store, StoreError};
+use outbox_core::fleet::Retention;
+use outbox_core::{AlertKind, Class, Clock, Maintained, Maintenance, StoreError};
 use tokio_util::sync::CancellationToken;
 
 use crate::jobs::quiet::Quiet;
+use crate::leadership::review;
 use crate::leadership::scope::{Scope, routine};
+use crate::leadership::store_relay::StoreRelay;
 use crate::monitoring::telemetry;
 use crate::monitoring::text::cut;
 use crate::options::{MaintenanceOptions, RelayOptions};
@@ -19,7 +21,8 @@ use crate::{limits, logger};
 /// after another relay's.
 pub(crate) struct Maintainer {
     options: MaintenanceOptions,
-    max_bytes: Option<u64>,
+    /// The retention of the last round.
+    applied: Option<Retention>,
     scope: Scope,
     /// Rounds that have failed in a row.
     failures: u32,
@@ -35,14 +38,10 @@ const FINISH_ROUNDS_MAX: usize = 20;
 
 impl Maintainer {
     /// Returns `None` if maintenance is turned off.
-    pub(crate) fn new(
-        options: &RelayOptions,
-        max_bytes: Option<u64>,
-        scope: &Scope,
-    ) -> Option<Self> {
+    pub(crate) fn new(options: &RelayOptions, scope: &Scope) -> Option<Self> {
         Some(Self {
             options: options.maintenance.clone()?,
-            max_bytes,
+            applied: None,
             scope: scope.clone(),
             failures: 0,
             removes_at: None,
@@ -53,15 +52,14 @@ impl Maintainer {
     /// crash.
     pub(crate) async fn run(
         mut self,
-        store: Arc<dyn Store>,
-        clock: Arc<dyn Clock>,
+        relay: StoreRelay,
         mut quiet: Quiet,
         stop: CancellationToken,
     ) {
         let rounds = async {
             loop {
                 if quiet.is_over(&self.scope.health) {
-                    self.round(&*store, &*clock).await;
+                    self.round(&relay).await;
                 }
                 tokio::time::sleep(self.options.interval).await;
             }
@@ -70,9 +68,9 @@ impl Maintainer {
     }
 
     /// Repeats rounds while they leave work, for a store that gets no further round soon.
-    pub(crate) async fn finish(&mut self, store: &dyn Store, clock: &dyn Clock) {
+    pub(crate) async fn finish(&mut self, relay: &StoreRelay) {
         for _ in 0..FINISH_ROUNDS_MAX {
-            if self.round(store, clock).await || self.failures > 0 {
+            if self.round(relay).await || self.failures > 0 {
                 return;
             }
             tokio::time::sleep(FINISH_PAUSE).await;
@@ -95,17 +93,11 @@ impl Maintainer {
     }
 
     /// Runs one round. Returns whether nothing is left that may be removed now.
-    async fn round(&mut self, store: &dyn Store, clock: &dyn Clock) -> bool {
+    async fn round(&mut self, relay: &StoreRelay) -> bool {
+        let clock = &*relay.options.clock;
         let now = clock.now();
         let removes = self.removes_at.is_none_or(|at| at <= now);
-        let policy = Maintenance {
-            retention: self.options.retention,
-            removes,
-        };
-        let round = match self.max_bytes {
-            Some(max_bytes) => store.maintain_within(&policy, max_bytes),
-            None => store.maintain(&policy),
-        };
+        let round = self.maintain(relay, removes);
         let round = bounded_by(limits::STORE_CALL_MAX, "maintain", round).await;
         let (result, whole) = match round {
             Ok(done) => {
@@ -132,6 +124,38 @@ impl Maintainer {
             self.removes_at = self.next_removal(now);
         }
         whole
+    }
+
+    /// Applies the longest retention of all relays, because no later start brings history back.
+    async fn maintain(
+        &mut self,
+        relay: &StoreRelay,
+        removes: bool,
+    ) -> Result<Maintained, StoreError> {
+        let own = Retention {
+            time: self.options.retention,
+            max_bytes: relay.max_bytes,
+        };
+        let roster = review::refresh(relay).await?;
+        let agreed = roster.map_or(Some(own), |roster| roster.retention_for(own));
+        let retention = agreed.unwrap_or(own);
+        if self.applied.replace(retention) != Some(retention) && retention != own {
+            tracing::warn!(
+                target: logger::MAINTENANCE,
+                %own,
+                applied = %retention,
+                "other relays or destinations of this store keep messages longer, so their \
+                 retention applies"
+            );
+        }
+        let policy = Maintenance {
+            retention: retention.time,
+            removes: removes && agreed.is_some(),
+        };
+        match retention.max_bytes {
+            Some(max_bytes) => relay.store.maintain_within(&policy, max_bytes).await,
+            None => relay.store.maintain(&policy).await,
+        }
     }
 
     /// Fires the alert. A dropped connection gets another round first, and a store that is down

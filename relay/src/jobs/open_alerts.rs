@@ -62,7 +62,10 @@ impl AlertKeeper {
         let rounds = async {
             loop {
                 let began = Instant::now();
-                if quiet.is_over(&self.scope.health) || self.takeover.is_urgent() {
+                let is_needed = !self.scope.health.is_standby()
+                    || !self.gauged.is_empty()
+                    || self.scope.alerts.is_any_open();
+                if (is_needed && quiet.is_over(&self.scope.health)) || self.takeover.is_urgent() {
                     self.round(&relay).await;
                 }
                 // A survey reads rows for each destination, so with many it must be rarer.

@@ -81,6 +81,10 @@ impl Timers {
         let (rings, mut failures) = (self.bell.signal(), 0_u32);
         let mut quiet = Quiet::new(self.options.poll_idle);
         loop {
+            if health.is_standby() {
+                sleep(POLL).await;
+                continue;
+            }
             let (began, signal) = (Instant::now(), rings.count());
             let round = match self.round(failures).await {
                 Ok(round) => round,

@@ -165,6 +165,8 @@ fn kind(check: &Check, is_down: bool) -> Option<AlertKind> {
         ("consumers", State::Unknown) if !is_down => Some(AlertKind::Unapplied),
         (name, _) if ALERTED_ELSEWHERE.contains(&name) => None,
         ("dead_letters" | "restored", _) => Some(AlertKind::Unapplied),
+        ("skipped", _) => Some(AlertKind::Unrouted),
+        ("rollback", _) => Some(AlertKind::Losses),
         ("disk", State::Warning) | (_, State::Error) => Some(AlertKind::Stopped),
         (_, State::Unknown) if !is_down => Some(AlertKind::Stopped),
         _ => None,

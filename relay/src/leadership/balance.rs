@@ -14,6 +14,8 @@ pub(crate) struct View<'a> {
     pub me: &'a str,
     /// The live relays, including this one.
     pub live: &'a BTreeSet<String>,
+    /// Those of them that can lead none of this relay's destinations, and so get no share.
+    pub bystanders: &'a BTreeSet<String>,
     /// Every lease of the store.
     pub leases: &'a [LeaseRow],
     /// Destinations this relay has a broker for and is willing to lead now.
@@ -121,7 +123,11 @@ struct Shares<'a> {
 
 impl<'a> Shares<'a> {
     fn of(view: &'a View<'_>, shared: &[&LeaseRow]) -> Self {
-        let mut held: BTreeMap<&str, usize> = view.live.iter().map(|i| (&**i, 0)).collect();
+        let sharing = view
+            .live
+            .iter()
+            .filter(|i| *i == view.me || !view.bystanders.contains(*i));
+        let mut held: BTreeMap<&str, usize> = sharing.map(|i| (&**i, 0)).collect();
         let mut free = 0;
         for lease in shared {
             let holder = match lease.owner.as_deref() {
@@ -187,6 +193,7 @@ mod tests {
         balance(&View {
             me,
             live,
+            bystanders: &BTreeSet::new(),
             leases,
             serves: &|_| true,
             led: &led,
@@ -273,6 +280,7 @@ mod tests {
             let plan = balance(&View {
                 me: "b",
                 live: &live,
+                bystanders: &BTreeSet::new(),
                 leases: &leases,
                 serves: &|name| serves || name != "d02",
                 led: &leases[..led]
@@ -337,6 +345,7 @@ mod tests {
         let plan = balance(&View {
             me: "r0",
             live: &live,
+            bystanders: &BTreeSet::new(),
             leases: &leases,
             serves: &|_| true,
             led: &led,
@@ -356,6 +365,7 @@ mod tests {
         let plan = balance(&View {
             me: "r0",
             live: &live,
+            bystanders: &BTreeSet::new(),
             leases: &leases,
             serves: &|_| true,
             led: &led,

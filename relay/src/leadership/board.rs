@@ -20,6 +20,8 @@ pub(crate) struct Observer {
     /// The epoch of each lease that another relay holds, and since when it has held it.
     elsewhere: BTreeMap<String, Seen<i64>>,
     live: BTreeSet<String>,
+    /// The owners of leases that have deleted their heartbeats, and since when.
+    leaving: BTreeMap<String, Duration>,
 }
 
 /// A value, and when it was first seen.
@@ -48,6 +50,22 @@ impl Observer {
         }
         self.see_free(&board.leases, now, ttl);
         self.see_elsewhere(&board.leases, me, now);
+        self.see_leaving(board, now);
+    }
+
+    /// Returns the relays that have announced their stop within `time`, and still hold leases.
+    pub(crate) fn leaving(&self, now: Duration, time: Duration) -> BTreeSet<String> {
+        let recent = self
+            .leaving
+            .iter()
+            .filter(|(_, since)| now.saturating_sub(**since) < time);
+        recent.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Returns for how long no live relay has held the lease of `destination`.
+    pub(crate) fn free_for(&self, destination: &str, now: Duration) -> Duration {
+        let seen = self.free.get(destination);
+        seen.map_or(Duration::ZERO, |seen| now.saturating_sub(seen.since))
     }
 
     /// Returns the live relays.
@@ -87,6 +105,16 @@ impl Observer {
             // Losing a lease is no sign of life.
             let before = self.beats.get(&instance).map_or(0, |seen| seen.value.1);
             renew(&mut self.beats, instance, (beat, epoch.max(before)), now);
+        }
+    }
+
+    fn see_leaving(&mut self, board: &Board, now: Duration) {
+        let owners: BTreeSet<_> = board.leases.iter().flat_map(|lease| &lease.owner).collect();
+        self.leaving.retain(|name, _| owners.contains(name));
+        for owner in owners {
+            if board.instances.iter().all(|beat| beat.instance != *owner) {
+                self.leaving.entry(owner.clone()).or_insert(now);
+            }
         }
     }
 

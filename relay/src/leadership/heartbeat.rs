@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use outbox_core::{Board, Store, StoreError};
-use tokio::sync::mpsc;
-use tokio::time::Instant;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::alerts::Alerts;
 use crate::leadership::report::Reporter;
@@ -21,6 +21,21 @@ pub(crate) struct Heartbeat {
     pub board: Result<Board, StoreError>,
 }
 
+/// The time between two heartbeats of a relay that is about to take over. Delivery pauses for up to
+/// this long.
+const QUICK_INTERVAL: Duration = Duration::from_millis(25);
+
+/// How often heartbeats are sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cadence {
+    Regular,
+    /// Another relay is about to release a lease that this one will claim.
+    Quick,
+    /// This relay deletes its heartbeat, and sends none for one and a half intervals. A lease whose
+    /// owner has no heartbeat stays valid, and tells the others to get ready.
+    Leaving,
+}
+
 /// Sends heartbeats until it is dropped. Each times out after the TTL, because a later response is
 /// useless.
 pub(crate) async fn beat(
@@ -29,11 +44,12 @@ pub(crate) async fn beat(
     clock: Arc<StoreClock>,
     health: Health,
     alerts: Alerts,
-    out: mpsc::Sender<Heartbeat>,
+    (out, mut cadence): (mpsc::Sender<Heartbeat>, watch::Receiver<Cadence>),
 ) -> Infallible {
     let mut reporter = Reporter::new(store.clone(), options.clone(), health, alerts);
+    let (interval, mut has_left) = (options.beat_interval(), false);
     loop {
-        let next = Instant::now() + options.beat_interval();
+        let began = Instant::now();
         let sent = options.clock.boot();
         let call = store.beat(&options.instance);
         let board = bounded_by(options.lease_ttl, "beat", call).await;
@@ -51,6 +67,26 @@ pub(crate) async fn beat(
         if came_through {
             reporter.on_heartbeat(own).await;
         }
-        tokio::time::sleep_until(next).await;
+        if *cadence.borrow() == Cadence::Leaving && !std::mem::replace(&mut has_left, true) {
+            // After a failure, the others notice the release at their next heartbeat.
+            bounded_by(interval, "leave", store.leave(&options.instance))
+                .await
+                .ok();
+            sleep(interval * 3 / 2).await;
+            continue;
+        }
+        loop {
+            let pause = match *cadence.borrow_and_update() {
+                Cadence::Quick => QUICK_INTERVAL.min(interval),
+                Cadence::Leaving if !has_left => Duration::ZERO,
+                _ => interval,
+            };
+            // Both arms are cancel-safe.
+            tokio::select! {
+                biased;
+                () = sleep_until(began + pause) => break,
+                Ok(()) = cadence.changed() => {}
+            }
+        }
     }
 }

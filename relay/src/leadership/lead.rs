@@ -4,13 +4,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use outbox_core::{AlertKind, Class, Lease, LeaseRow, Store, StoreError};
+use outbox_core::{AlertKind, Class, Lease, LeaseRow, StoreError};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 use crate::delivery::context::Context;
 use crate::delivery::{Driver, Ended};
+use crate::leadership::review;
 use crate::leadership::scope::routine;
+use crate::leadership::store_relay::StoreRelay;
 use crate::runtime::timeout::bounded_by;
 use crate::{limits, logger};
 
@@ -63,10 +65,7 @@ impl Claims {
 
 /// Everything a lead needs.
 pub(crate) struct Leader {
-    pub store: Arc<dyn Store>,
-    pub instance: String,
-    /// Whether another log directory stops the destination. Otherwise it only fires an alert.
-    pub is_strict: bool,
+    pub relay: Arc<StoreRelay>,
     pub context: Arc<Context>,
     /// Differs from `context` after the broker was replaced.
     pub newest: watch::Receiver<Arc<Context>>,
@@ -142,7 +141,7 @@ impl Leader {
             () = context.deadline.over() => return Err(LeadEnd::Lost),
         };
         self.compare_log().await?;
-        let claim = self.store.claim(seen, &self.instance);
+        let claim = self.relay.store.claim(seen, &self.relay.options.instance);
         match bounded_by(context.options.lease_ttl, "claim", claim).await {
             Ok(lease) => lease.ok_or(LeadEnd::Lost),
             Err(error) => {
@@ -160,13 +159,17 @@ impl Leader {
     /// Repeats the guard of the relay's start, for destinations and brokers that came later.
     async fn compare_log(&self) -> Result<(), LeadEnd> {
         let context = &self.context;
-        let Some((log, admin)) = context.broker.local_log().zip(self.store.admin_port()) else {
+        let Some((log, admin)) = context
+            .broker
+            .local_log()
+            .zip(self.relay.store.admin_port())
+        else {
             return Ok(());
         };
         let noted = admin.note_log(&context.name, log);
         match bounded_by(context.options.lease_ttl, "note the broker log", noted).await {
             Ok(()) => Ok(()),
-            Err(error @ StoreError::Refused { .. }) if self.is_strict => {
+            Err(error @ StoreError::Refused { .. }) if self.relay.store_options.is_strict => {
                 self.stopped(&error);
                 Err(LeadEnd::NeedsOperator)
             }
@@ -242,8 +245,13 @@ impl Leader {
         driver: &mut Option<Driver>,
     ) -> Result<Ended, StoreError> {
         let context = &self.context;
-        let open = self.store.open(lease);
+        let open = self.relay.store.open(lease);
         let session = context.store_call("open", open).await?;
+        let compared =
+            review::mismatch(&self.relay, &context.name, session.opened().control_version);
+        if context.store_call("compare", compared).await?.is_some() {
+            return Ok(Ended::Stopped);
+        }
         let history = session.opened().incarnation.clone();
         if refused.as_ref() == Some(&history) {
             drop(session);
@@ -256,7 +264,7 @@ impl Leader {
             driver.get_or_insert_with(|| Driver::new(context.clone(), &*session, lease.epoch));
         let ended = driver.run(session).await;
         if matches!(ended, Ended::Forked(_) | Ended::Fenced) {
-            let diverged = self.store.diverged(lease, &history);
+            let diverged = self.relay.store.diverged(lease, &history);
             if bounded_by(context.options.lease_ttl, "diverged", diverged).await? {
                 tracing::warn!(
                     target: logger::LEAD,
@@ -324,7 +332,7 @@ impl Leader {
         };
         let release = async {
             let _permit = self.context.commons.leases.acquire().await;
-            self.store.release(lease).await
+            self.relay.store.release(lease).await
         };
         if let Err(error) = bounded_by(limit, "release", release).await {
             let destination = &lease.destination;

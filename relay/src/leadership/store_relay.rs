@@ -4,7 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use outbox_core::Store;
+use outbox_core::fleet::{RelayConfig, Retention};
+use outbox_operations::difference::Configured;
+use uuid::Uuid;
 
+use super::membership::Membership;
 use crate::brokers::set::{BrokerSet, Brokers};
 use crate::options::{Checks, Reconciling, RelayOptions, StoreOptions};
 use crate::runtime::clock::StoreClock;
@@ -25,6 +29,7 @@ pub(crate) struct StoreRelay {
     /// Replaces the built-in checks.
     pub checks: Option<Arc<dyn Checks>>,
     pub max_bytes: Option<u64>,
+    pub membership: Arc<Membership>,
 }
 
 impl StoreRelay {
@@ -44,7 +49,32 @@ impl StoreRelay {
             store_options: StoreOptions::default(),
             checks: None,
             max_bytes: None,
+            membership: Arc::new(Membership::new(Uuid::now_v7())),
         }
+    }
+
+    /// Makes `destinations` and `brokers` the configuration that this relay publishes.
+    pub fn configure(&self, destinations: &[Configured], brokers: Brokers) {
+        let store = self.store_options.name.as_deref();
+        let named = |one: &Configured| (one.destination.name.clone(), one.settings(store));
+        let mut config = RelayConfig {
+            destinations: destinations.iter().map(named).collect(),
+            retention: self.retention(),
+            ..RelayConfig::default()
+        };
+        let others = brokers
+            .keys()
+            .filter(|name| !config.destinations.contains_key(*name));
+        config.unchecked = others.cloned().collect();
+        self.membership.configure(config, brokers);
+    }
+
+    /// Returns the history that this relay would keep; `None` if it runs no maintenance.
+    pub fn retention(&self) -> Option<Retention> {
+        Some(Retention {
+            time: self.options.maintenance.as_ref()?.retention,
+            max_bytes: self.max_bytes,
+        })
     }
 
     /// Returns the scheduled reconciliations of this store.

@@ -1,13 +1,14 @@
 //! The supervisor sends heartbeats, and decides which destinations this relay leads.
 
 mod leases;
+mod peers;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use outbox_core::{AlertKind, Board, Class, StoreError};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::{Id, JoinSet};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -16,8 +17,11 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::brokers::set::Brokers;
 use crate::delivery::context::commons::Commons;
 use crate::leadership::board::Observer;
-use crate::leadership::heartbeat::{Heartbeat, beat};
+use crate::leadership::farewell::{self, Farewell};
+use crate::leadership::fitness::Fitness;
+use crate::leadership::heartbeat::{Cadence, Heartbeat, beat};
 use crate::leadership::lead::LeadEnd;
+use crate::leadership::name;
 use crate::leadership::scope::{Scope, routine};
 use crate::leadership::store_relay::StoreRelay;
 use crate::leadership::undeclared::Undeclared;
@@ -30,6 +34,10 @@ use leases::Led;
 /// How often a supervisor that can end by itself asks whether it should.
 const ASK_INTERVAL: Duration = Duration::from_millis(20);
 
+/// A relay that stood by waits this many times as long before it alerts on the store's outage, so
+/// that a service's replicas do not all page. It still alerts if the leader has gone too.
+const STANDBY_ALERT_FACTOR: u32 = 60;
+
 /// Returns whether the supervisor is to end.
 pub(crate) type IsOver<'a> = &'a mut (dyn FnMut(&Situation) -> bool + Send);
 
@@ -39,10 +47,12 @@ pub(crate) struct Supervised {
     pub situation: Situation,
     /// Why the heartbeats failed, if that ended it.
     pub error: Option<StoreError>,
+    /// It has ended because another process has taken its name.
+    pub has_lost_name: bool,
 }
 
 pub(crate) struct Supervisor<'a> {
-    relay: &'a StoreRelay,
+    relay: Arc<StoreRelay>,
     scope: &'a Scope,
     commons: Arc<Commons>,
     observer: Observer,
@@ -60,6 +70,13 @@ pub(crate) struct Supervisor<'a> {
     /// Until then, a lease that this relay lacks may belong to a dead relay.
     takeover_until: Instant,
     undeclared: Undeclared,
+    fitness: Arc<Fitness>,
+    /// The live relays that can lead none of `wanted`.
+    bystanders: BTreeSet<String>,
+    /// This relay's last heartbeat. A lower one means that the store has lost its row.
+    own_beat: i64,
+    has_lost_name: bool,
+    cadence: watch::Sender<Cadence>,
     /// Releases orphaned leases.
     releasing: Option<AbortOnDropHandle<()>>,
     heartbeat_at: Instant,
@@ -68,12 +85,12 @@ pub(crate) struct Supervisor<'a> {
 }
 
 impl<'a> Supervisor<'a> {
-    pub fn new(relay: &'a StoreRelay, scope: &'a Scope, shutdown: &CancellationToken) -> Self {
+    pub fn new(relay: &StoreRelay, scope: &'a Scope) -> Self {
         let polling = scope.budget.polling.clone();
         let long_polled = relay.long_polls.then(|| relay.store.clone());
         let commons = Commons::new(&relay.options, relay.poll_dormant, polling, long_polled);
         Self {
-            relay,
+            relay: Arc::new(relay.clone()),
             scope,
             commons: Arc::new(commons),
             observer: Observer::default(),
@@ -87,9 +104,14 @@ impl<'a> Supervisor<'a> {
             activities: BTreeMap::new(),
             takeover_until: Instant::now(),
             undeclared: Undeclared::default(),
+            fitness: Arc::default(),
+            bystanders: BTreeSet::new(),
+            own_beat: i64::MIN,
+            has_lost_name: false,
+            cadence: watch::Sender::new(Cadence::Regular),
             releasing: None,
             heartbeat_at: Instant::now(),
-            stop: shutdown.child_token(),
+            stop: CancellationToken::new(),
             abandon: CancellationToken::new(),
         }
     }
@@ -108,23 +130,32 @@ impl<'a> Supervisor<'a> {
             self.relay.clock.clone(),
             self.scope.health.clone(),
             self.scope.alerts.clone(),
-            beats_out,
+            (beats_out, self.cadence.subscribe()),
         );
+        let beside = self.beside_heartbeats(shutdown, is_over.is_none());
         // A spawned heartbeat would queue behind the tasks of all destinations in each round trip.
         // This future does not when `block_on` polls it, as in `outbox relay`.
         let (phase, error) = tokio::select! {
             biased;
             never = beater => match never {},
             ended = self.lead(shutdown, is_over, &mut beats) => ended,
+            never = beside => match never {},
         };
-        self.leave().await;
+        let has_lost_name = self.has_lost_name || name::is_lost(&self.relay);
+        if !has_lost_name {
+            self.leave().await;
+        }
         let grace = self.relay.options.shutdown_grace;
         self.commons.polls.finish(grace).await;
         let situation = Situation {
             phase,
             ..self.situation()
         };
-        Supervised { situation, error }
+        Supervised {
+            situation,
+            error,
+            has_lost_name,
+        }
     }
 
     /// Acts on heartbeats until every lead has ended. Returns the parts of [`Supervised`].
@@ -134,6 +165,9 @@ impl<'a> Supervisor<'a> {
         mut is_over: Option<IsOver<'_>>,
         beats: &mut mpsc::Receiver<Heartbeat>,
     ) -> (Phase, Option<StoreError>) {
+        if is_over.is_some() {
+            self.stop = shutdown.child_token();
+        }
         let mut brokers = self.relay.brokers.changes();
         self.use_brokers(brokers.borrow_and_update().clone());
         let (mut phase, mut error) = (Phase::Starting, None);
@@ -156,6 +190,7 @@ impl<'a> Supervisor<'a> {
                 Ok(()) = brokers.changed() => {
                     let brokers = brokers.borrow_and_update().clone();
                     self.use_brokers(brokers);
+                    self.relay.membership.asked.notify_one();
                 }
                 Some(heartbeat) = beats.recv() => match heartbeat.board {
                     Err(failed) if is_over.is_some() && self.is_lost(&failed) => error = Some(failed),
@@ -165,8 +200,35 @@ impl<'a> Supervisor<'a> {
                 () = tokio::time::sleep(ASK_INTERVAL), if is_over.is_some() => {}
             }
         }
-        self.shut_down(beats).await;
+        let (signalled, mut orphans) = (Instant::now(), Vec::new());
+        if !self.stop.is_cancelled() {
+            orphans = self.take_leave(beats).await;
+            self.stop.cancel();
+        }
+        self.shut_down(beats, signalled).await;
+        farewell::log_backlog(&self.relay, &orphans).await;
         (phase, error)
+    }
+
+    /// Keeps leading during the [`Farewell`], and returns its result.
+    async fn take_leave(&mut self, beats: &mut mpsc::Receiver<Heartbeat>) -> Vec<String> {
+        let (relay, cadence) = (self.relay.clone(), self.cadence.clone());
+        let farewell = Farewell {
+            relay: &relay,
+            scope: self.scope,
+            cadence: &cadence,
+            wanted: (self.wanted.clone()).unwrap_or_else(|| self.brokers.keys().cloned().collect()),
+        };
+        let mut farewell = std::pin::pin!(farewell.prepare(!self.led.is_empty()));
+        loop {
+            // `farewell` is kept across rounds, and the receivers lose nothing.
+            tokio::select! {
+                biased;
+                orphans = &mut farewell => return orphans,
+                Some(heartbeat) = beats.recv() => self.on_heartbeat(heartbeat),
+                Some(ended) = self.leads.join_next_with_id() => self.ended(ended),
+            }
+        }
     }
 
     /// Returns whether no lease can be held after a heartbeat has failed with `error`.
@@ -205,6 +267,7 @@ impl<'a> Supervisor<'a> {
             }
             // The new broker may work where the old one did not.
             self.resting.remove(name);
+            self.fitness.clear(name);
             // Another log directory needs a new claim, which compares it with the store.
             let new = new.filter(|new| [None, old.local_log()].contains(&new.local_log()));
             match (self.led.get(name), new) {
@@ -232,9 +295,10 @@ impl<'a> Supervisor<'a> {
     }
 
     /// Waits for the leads, which have seen the token too, and keeps their leases alive meanwhile.
-    async fn shut_down(&mut self, beats: &mut mpsc::Receiver<Heartbeat>) {
+    /// The grace counts from `signalled`.
+    async fn shut_down(&mut self, beats: &mut mpsc::Receiver<Heartbeat>, signalled: Instant) {
         let grace = self.relay.options.shutdown_grace;
-        let end = Instant::now() + grace;
+        let end = signalled + grace;
         let reserve = end - grace / limits::SETTLE_RESERVE_DIVISOR;
         routine!(
             logger::SUPERVISOR,
@@ -281,29 +345,40 @@ impl<'a> Supervisor<'a> {
         metrics::counter!(telemetry::BEAT_FAILURES).increment(1);
         tracing::warn!(target: logger::SUPERVISOR, %error, "failed to write a heartbeat");
         // For one of many stores, the visits decide whether the store or its server has failed.
-        let lasts = self.heartbeat_at.elapsed() >= self.relay.options.alerts.outage_after;
+        self.relay.membership.proposals(|all| all.interrupt());
+        let factor = if self.scope.health.is_standby() {
+            STANDBY_ALERT_FACTOR
+        } else {
+            1
+        };
+        let after = self
+            .relay
+            .options
+            .alerts
+            .outage_after
+            .saturating_mul(factor);
+        let lasts = self.heartbeat_at.elapsed() >= after;
         if lasts && !self.scope.is_one_of_many {
             self.scope.alert_store_outage(error);
         }
     }
 
+    /// Returns whether this relay has a broker for the destination, and matches its declaration.
+    fn can_lead(&self, name: &str) -> bool {
+        self.brokers.contains_key(name) && self.relay.membership.may_lead(name)
+    }
+
     fn saw(&mut self, sent: Duration, board: &Board) {
-        let options = &self.relay.options;
-        let now = options.clock.boot();
+        let options = self.relay.options.clone();
+        let (now, live_before) = (options.clock.boot(), self.observer.live().len());
         self.observer
             .see(board, &options.instance, now, options.lease_ttl);
-        let live = self.observer.live();
-        if !self.scope.is_one_of_many {
-            metrics::gauge!(telemetry::RELAYS).set(live.len() as f64);
-            self.scope
-                .health
-                .set_coordinator(live.first() == Some(&options.instance));
-            self.scope.health.set_peers(live.len() > 1);
-        }
         let leases = board.leases.iter().filter(|lease| !lease.paused);
         let names = leases.map(|lease| lease.destination.clone());
-        let wanted = names.filter(|name| self.brokers.contains_key(name));
-        if self.wanted.replace(wanted.collect()).is_none() {
+        let wanted = names.filter(|name| self.can_lead(name));
+        let wanted: Vec<String> = wanted.collect();
+        self.bystanders = self.relay.membership.bystanders(&wanted);
+        if self.wanted.replace(wanted).is_none() {
             self.takeover_until = Instant::now() + options.lease_ttl + options.beat_interval() * 2;
         }
         let times = (now, options.lease_ttl);
@@ -313,5 +388,6 @@ impl<'a> Supervisor<'a> {
         if !self.stop.is_cancelled() {
             self.rebalance(sent, board, now);
         }
+        self.see_peers(board, live_before);
     }
 }

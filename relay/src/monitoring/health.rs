@@ -26,8 +26,9 @@ struct State {
     led: BTreeMap<String, Led>,
     /// Messages that each lead has sent.
     sent: BTreeMap<String, Arc<AtomicU64>>,
-    /// This relay is the first of the live relays by name.
     is_coordinator: bool,
+    /// It leads nothing, and is not the coordinator.
+    is_standby: bool,
     /// Another relay is alive.
     has_peers: bool,
     consumers: Vec<ConsumerStatus>,
@@ -126,6 +127,15 @@ impl Health {
     /// Returns whether this relay runs the jobs that only one relay needs to run.
     pub(crate) fn is_coordinator(&self) -> bool {
         self.lock().is_coordinator
+    }
+
+    pub(crate) fn set_standby(&self, is_standby: bool) {
+        self.lock().is_standby = is_standby;
+    }
+
+    /// Returns whether other relays do all the work, so that this one should spare the store.
+    pub(crate) fn is_standby(&self) -> bool {
+        self.lock().is_standby
     }
 
     pub(crate) fn set_peers(&self, has_peers: bool) {

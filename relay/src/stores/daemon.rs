@@ -20,6 +20,7 @@ use super::upkeep::Upkeep;
 use super::worker::StoreWorker;
 use crate::jobs::consumers::Watcher;
 use crate::jobs::quiet::Quiet;
+use crate::leadership::farewell::DRAIN_DIVISOR;
 use crate::leadership::scope::Scope;
 use crate::monitoring::telemetry;
 use crate::runtime::services::Services;
@@ -41,7 +42,8 @@ struct Running {
 
 struct Daemon<'a> {
     shared: &'a Arc<Shared>,
-    shutdown: &'a CancellationToken,
+    /// Ends every worker.
+    stop: &'a CancellationToken,
     running: BTreeMap<Arc<str>, Running>,
     tasks: JoinSet<Upkeep>,
     names: HashMap<Id, Arc<str>>,
@@ -52,9 +54,10 @@ pub(super) async fn run(shared: Arc<Shared>, monitor: &Monitor, shutdown: &Cance
     let mut services = Services::default();
     let (listed, quiet) = (shared.options.watching.clone(), Quiet::new(Duration::ZERO));
     services.spawn(Watcher::new(&shared.scope).run(listed, quiet, services.stop.clone()));
+    let stop = CancellationToken::new();
     let mut daemon = Daemon {
         shared: &shared,
-        shutdown,
+        stop: &stop,
         running: BTreeMap::new(),
         tasks: JoinSet::new(),
         names: HashMap::new(),
@@ -63,9 +66,21 @@ pub(super) async fn run(shared: Arc<Shared>, monitor: &Monitor, shutdown: &Cance
     let membership = async {
         let mut anchors = Anchors::default();
         shutdown.run_until_cancelled(anchors.run(&shared)).await;
-        anchors.leave(&shared).await;
+        let (signalled, grace) = (Instant::now(), shared.options.shutdown_grace);
+        if anchors.leave(&shared).await {
+            super::drain::run(&shared, signalled + grace / DRAIN_DIVISOR).await;
+        }
+        stop.cancel();
+        sleep_until(signalled + grace + WITHDRAW_TIMEOUT).await;
+        tracing::warn!("abandoned the remaining in-flight messages");
     };
-    tokio::join!(biased; membership, daemon.run(monitor));
+    // The grace of each store counts from its own stop, so this keeps that of the process.
+    tokio::select! {
+        biased;
+        () = membership => {}
+        () = daemon.run(monitor) => {}
+    }
+    daemon.tasks.shutdown().await;
     services.end().await;
 }
 
@@ -77,7 +92,7 @@ impl Daemon<'_> {
             // Every arm is cancel-safe.
             tokio::select! {
                 biased;
-                () = self.shutdown.cancelled() => break,
+                () = self.stop.cancelled() => break,
                 () = shared.stores.changed() => self.follow(),
                 Some(ended) = self.tasks.join_next_with_id() => self.ended(ended),
                 () = sleep_until(export_at) => {
@@ -163,10 +178,10 @@ impl Daemon<'_> {
             name.clone(),
             source,
             server,
-            scope.gauges.clone(),
+            (scope.gauges.clone(), self.shared.process),
         ));
         self.shared.stores.show(&name, Some(store.clone()));
-        let stop = self.shutdown.child_token();
+        let stop = self.stop.child_token();
         let mut worker =
             StoreWorker::new(self.shared.clone(), store.clone(), scope.clone(), upkeep);
         let tend = {

@@ -3,17 +3,24 @@
 //! Every relay visits the same few *anchor* stores often, and reads the others' records there.
 //! Rendezvous hashing then ranks the relays for each store. Relays that disagree may both serve a
 //! store for a while. Its leases keep that safe.
+//!
+//! Only relays of one [group](outbox_core::fleet::RelayConfig::group) divide the stores. During a
+//! deploy, the old relays therefore serve all of them, and so do the new ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use outbox_core::Visitor;
+use outbox_core::fleet::{RelayConfig, Roster};
 use tokio::time::{Instant, sleep_until};
 
 use super::set::{StoreHandle, lock};
 use super::shared::Shared;
+use crate::leadership::membership::Meeting;
 use crate::monitoring::telemetry;
 use crate::runtime::signal::Signal;
+use crate::runtime::timeout::bounded_by;
 
 /// Two, so that relays still meet when one cannot reach an anchor or does not have it yet.
 const ANCHORS: usize = 2;
@@ -26,8 +33,10 @@ const TIMEOUT_MIN: Duration = Duration::from_secs(2);
 
 pub(super) struct Members {
     me: String,
+    /// The live relays of this one's group.
     live: Mutex<Arc<BTreeSet<String>>>,
-    /// Raised when `live` is first known, and when it changes.
+    meeting: Mutex<Option<Arc<Meeting>>>,
+    /// Raised when the live relays are first known, and when they change.
     pub changed: Signal,
 }
 
@@ -36,6 +45,7 @@ impl Members {
         Self {
             me: me.to_owned(),
             live: Mutex::new(Arc::new([me.to_owned()].into())),
+            meeting: Mutex::default(),
             changed: Signal::default(),
         }
     }
@@ -47,6 +57,33 @@ impl Members {
             .iter()
             .filter(|relay| (weight(store, relay), *relay) > own);
         before.cloned().collect()
+    }
+
+    /// Returns what the anchors last showed; `None` in a single run, which visits none.
+    pub fn meeting(&self) -> Option<Arc<Meeting>> {
+        lock(&self.meeting).clone()
+    }
+
+    /// Returns whether every live relay is of this one's group.
+    pub fn has_one_group(&self) -> bool {
+        self.meeting()
+            .is_none_or(|all| all.relays.len() == self.live().len())
+    }
+
+    /// Records the live relays.
+    fn meet(&self, meeting: Meeting) {
+        let group = |name: &str| Some(meeting.relays.get(name)?.as_ref()?.group());
+        let own = group(&self.me);
+        let is_alike = |name: &&String| group(name).zip(own.as_ref()).is_none_or(|(a, b)| a == *b);
+        let live: BTreeSet<_> = meeting.relays.keys().filter(is_alike).cloned().collect();
+        let is_same = |old: Arc<Meeting>| old.relays.keys().eq(meeting.relays.keys());
+        let has_changed = !self.meeting().is_some_and(is_same) || live != *self.live();
+        *lock(&self.meeting) = Some(Arc::new(meeting));
+        if has_changed {
+            tracing::info!(relays = ?live, "dividing the stores");
+            *lock(&self.live) = Arc::new(live);
+            self.changed.raise();
+        }
     }
 
     fn live(&self) -> Arc<BTreeSet<String>> {
@@ -88,14 +125,18 @@ impl Anchors {
 
     async fn round(&mut self, shared: &Shared) {
         let (members, ttl) = (&shared.members, shared.options.lease_ttl);
-        let (mut live, mut anchors) = (BTreeSet::from([members.me.clone()]), Vec::new());
+        let (mut live, mut anchors) = (BTreeMap::from([(members.me.clone(), None)]), Vec::new());
+        let is_failing = shared.scope.alerts.has_broker_outage();
         for store in self.candidates(shared) {
             let timeout = TIMEOUT_MIN.max(ttl / 2);
             match shared.visit_now(&store, shared.validity(), timeout).await {
                 Ok(visit) => {
-                    let recent = visit.visitors.into_iter().filter(|v| v.age < ttl);
-                    live.extend(recent.map(|visitor| visitor.instance));
-                    anchors.push(store);
+                    for Visitor { instance, .. } in visit.visitors.iter().filter(|v| v.age < ttl) {
+                        let peer = visit.roster.as_ref().and_then(|all| all.relay(instance));
+                        let known = live.entry(instance.clone()).or_default();
+                        *known = known.take().or(peer.and_then(|peer| peer.config.clone()));
+                    }
+                    anchors.push((store, visit.roster));
                 }
                 Err(error) => {
                     tracing::debug!(store = &*store.name, %error, "failed to visit an anchor");
@@ -108,25 +149,37 @@ impl Anchors {
                 break;
             }
         }
-        let is_kept = |old: &Arc<StoreHandle>| anchors.iter().any(|new| new.name == old.name);
+        let is_kept = |old: &Arc<StoreHandle>| anchors.iter().any(|(new, _)| new.name == old.name);
         if !self.current.iter().any(is_kept) {
             self.grace_until = Some(Instant::now() + ttl);
         }
-        self.current = anchors;
-        let before = members.live();
-        if self.grace_until > Some(Instant::now()) {
-            live.extend(before.iter().cloned());
+        self.current = anchors.iter().map(|(store, _)| store.clone()).collect();
+        if let Some(before) = members
+            .meeting()
+            .filter(|_| self.grace_until > Some(Instant::now()))
+        {
+            for (name, config) in &before.relays {
+                live.entry(name.clone()).or_insert_with(|| config.clone());
+            }
         }
-        metrics::gauge!(telemetry::RELAYS).set(live.len() as f64);
-        shared
-            .scope
-            .health
-            .set_coordinator(live.first() == Some(&members.me));
-        if live != *before || members.changed.count() == 0 {
-            tracing::info!(relays = ?live, "dividing the stores");
-            *lock(&members.live) = Arc::new(live);
-            members.changed.raise();
+        let mut meeting = Meeting {
+            anchors: self
+                .current
+                .iter()
+                .map(|store| store.name.to_string())
+                .collect(),
+            relays: live,
+            is_failing,
+        };
+        for (store, roster) in &anchors {
+            if let Some(own) = introduce(shared, (store, roster.as_ref()), &meeting).await {
+                meeting.relays.insert(members.me.clone(), Some(own));
+            }
         }
+        metrics::gauge!(telemetry::RELAYS).set(meeting.relays.len() as f64);
+        let is_first = meeting.relays.keys().next() == Some(&members.me);
+        shared.scope.health.set_coordinator(is_first);
+        members.meet(meeting);
     }
 
     fn candidates(&mut self, shared: &Shared) -> Vec<Arc<StoreHandle>> {
@@ -141,16 +194,67 @@ impl Anchors {
         stores
     }
 
-    /// Withdraws this relay's records, so that the others take its stores at once.
-    pub async fn leave(&self, shared: &Shared) {
+    /// Withdraws this relay's records, so that the others take its stores at once. Returns whether
+    /// it was the last of its group, and so now owns every store.
+    pub async fn leave(&self, shared: &Shared) -> bool {
+        let (members, ttl) = (&shared.members, shared.options.lease_ttl);
+        let mut others = (*members.live()).clone();
+        others.remove(&members.me);
+        let mut present = BTreeSet::new();
         for store in &self.current {
-            // After a failure the record expires instead.
-            shared
-                .visit_now(store, Duration::ZERO, TIMEOUT_MIN)
-                .await
-                .ok();
+            match shared.visit_now(store, Duration::ZERO, TIMEOUT_MIN).await {
+                Ok(visit) => {
+                    let recent = visit.visitors.into_iter().filter(|v| v.age < ttl);
+                    present.extend(recent.map(|visitor| visitor.instance));
+                }
+                // The record expires instead.
+                Err(_) => present.extend(others.iter().cloned()),
+            }
         }
+        let is_last = others.is_disjoint(&present);
+        if is_last {
+            *lock(&members.live) = Arc::new([members.me.clone()].into());
+            members.changed.raise();
+        }
+        is_last
     }
+}
+
+/// Publishes this relay's configuration in an anchor, unless its `roster` shows it. Only an open
+/// store can take that. Returns the configuration, or `None` if the store keeps none.
+async fn introduce(
+    shared: &Shared,
+    (store, roster): (&StoreHandle, Option<&Roster>),
+    meeting: &Meeting,
+) -> Option<RelayConfig> {
+    let (instance, membership) = (&shared.options.instance, &store.membership);
+    let shown = roster?.relay(instance).and_then(|own| own.config.as_ref());
+    let current = || {
+        let mut config = membership.config()?;
+        (config.anchors, config.is_failing) = (meeting.anchors.clone(), meeting.is_failing);
+        Some(config)
+    };
+    let summary = |config: &RelayConfig| (config.group(), config.anchors.clone());
+    if shown.is_some() && shown.map(summary) == current().as_ref().map(summary) {
+        return current();
+    }
+    let announced = async {
+        let relay = shared.relay(store, store.source.open().await?);
+        if membership.config().is_none() {
+            relay.configure(&relay.store_options.destinations, relay.brokers.current());
+        }
+        let (admin, config) = (relay.store.admin_port(), current().unwrap_or_default());
+        let announced = match admin.as_deref().and_then(|admin| admin.fleet()) {
+            Some(fleet) => fleet.announce(instance, &config).await,
+            None => Ok(()),
+        };
+        relay.store.close().await;
+        announced
+    };
+    if let Err(error) = bounded_by(TIMEOUT_MIN, "announce", announced).await {
+        tracing::debug!(store = &*store.name, %error, "failed to publish the configuration");
+    }
+    current()
 }
 
 #[cfg(test)]

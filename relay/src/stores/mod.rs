@@ -9,6 +9,7 @@
 //! - `daemon` and `once` run the workers; `monitor` exports their state.
 
 mod daemon;
+mod drain;
 mod failure;
 mod members;
 mod monitor;

@@ -78,7 +78,12 @@ impl Run {
         let (name, server) = (name.into(), shared.server(source.server()));
         let scope = shared.scope.for_store(&name);
         Self {
-            store: StoreHandle::new(name, source.clone(), server, scope.gauges.clone()),
+            store: StoreHandle::new(
+                name,
+                source.clone(),
+                server,
+                (scope.gauges.clone(), shared.process),
+            ),
             upkeep: Upkeep::new(shared, &scope),
             shared: shared.clone(),
             scope,
@@ -110,14 +115,14 @@ impl Run {
         let Some(mut visit) = self.visit().await? else {
             return Ok(());
         };
-        if has_work(&visit, &*self.store.source) {
+        if has_work(&visit, &self.store) {
             self.wake().await?;
             visit = self.visit().await?.unwrap_or(visit);
         } else {
             self.result = Ok(Drained::default());
         }
         if let Ok(drained) = &mut self.result {
-            drained.has_backlog |= served(&visit, &*self.store.source).any(|d| d.has_waiting);
+            drained.has_backlog |= served(&visit, &self.store).any(|d| d.has_waiting);
             if !drained.has_backlog {
                 drained.waiting.get_or_insert_default();
             }

@@ -7,9 +7,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
 use tokio::time::Instant;
+use uuid::Uuid;
 
 use super::server::Server;
 use super::source::StoreSource;
+use crate::leadership::membership::Membership;
 use crate::monitoring::gauges::Gauges;
 use crate::runtime::wake_up::Bell;
 
@@ -123,6 +125,7 @@ pub(super) struct StoreHandle {
     pub bell: Bell,
     /// Asks for a visit now.
     pub nudge: Notify,
+    pub membership: Arc<Membership>,
     /// It has passed the guards.
     pub is_guarded: AtomicBool,
     is_rung: AtomicBool,
@@ -134,7 +137,7 @@ impl StoreHandle {
         name: Arc<str>,
         source: Arc<dyn StoreSource>,
         server: Arc<Server>,
-        gauges: Gauges,
+        (gauges, process): (Gauges, Uuid),
     ) -> Self {
         Self {
             name,
@@ -145,13 +148,14 @@ impl StoreHandle {
             visits: AtomicU64::new(0),
             bell: Bell::default(),
             nudge: Notify::new(),
+            membership: Arc::new(Membership::new(process)),
             is_guarded: AtomicBool::new(false),
             is_rung: AtomicBool::new(false),
             shown: Mutex::default(),
         }
     }
 
-    fn ring(&self) {
+    pub fn ring(&self) {
         self.is_rung.store(true, Ordering::SeqCst);
         self.bell.ring();
         self.nudge.notify_one();

@@ -7,16 +7,18 @@ use std::time::Duration;
 
 use outbox_core::{StoreError, Visit};
 use tokio::time::Instant;
+use uuid::Uuid;
 
 use super::members::Members;
 use super::server::Server;
 use super::set::{StoreHandle, StoreSet, lock};
 use super::slots::Slots;
-use super::source::MultiStoreOptions;
+use super::source::{MultiStoreOptions, OpenedStore};
 use super::starts::Starts;
 use crate::leadership::scope::Scope;
+use crate::leadership::store_relay::StoreRelay;
 use crate::monitoring::telemetry;
-use crate::options::RelayOptions;
+use crate::options::{RelayOptions, StoreOptions};
 use crate::runtime::timeout::bounded_by;
 
 /// A visit's record is valid for this many intervals. After that, another relay serves the store.
@@ -43,6 +45,8 @@ pub(super) struct Shared {
     pub slots: Slots,
     pub starts: Starts,
     pub began: Instant,
+    /// Tells this process from others of its name.
+    pub process: Uuid,
     servers: Mutex<BTreeMap<String, Weak<Server>>>,
 }
 
@@ -58,11 +62,30 @@ impl Shared {
             slots: Slots::new(many.awake_max),
             starts: Starts::new(stores.sources(), options.clock.now()),
             began: Instant::now(),
+            process: Uuid::now_v7(),
             servers: Mutex::default(),
             options,
             many,
             stores,
             scope,
+        }
+    }
+
+    /// Returns the relay of a store that has been opened.
+    pub fn relay(&self, store: &StoreHandle, opened: OpenedStore) -> StoreRelay {
+        if let Some(meeting) = self.members.meeting() {
+            store.membership.meet(meeting);
+        }
+        StoreRelay {
+            bell: store.bell.clone(),
+            store_options: StoreOptions {
+                name: Some(store.name.to_string()),
+                ..opened.options
+            },
+            checks: opened.checks,
+            max_bytes: self.many.max_bytes,
+            membership: store.membership.clone(),
+            ..StoreRelay::new(opened.store, opened.brokers, self.options.clone())
         }
     }
 

@@ -39,7 +39,7 @@ pub(super) struct Upkeep {
 impl Upkeep {
     pub fn new(shared: &Shared, scope: &Scope) -> Self {
         Self {
-            rounds: Rounds::new(&shared.options, shared.many.max_bytes, scope),
+            rounds: Rounds::new(&shared.options, scope),
             inspect_at: None,
             overdue: Overdue::new(scope, shared.options.clock.clone()),
             created_at: shared.options.clock.now(),

@@ -19,12 +19,12 @@ use crate::assembly::once::{self, Drained, Finish};
 use crate::jobs::open_alerts::while_saving;
 use crate::jobs::survey;
 use crate::jobs::timers::Timers;
+use crate::leadership::name;
 use crate::leadership::scope::Scope;
 use crate::leadership::store_relay::StoreRelay;
 use crate::leadership::supervisor::Supervisor;
 use crate::monitoring::situation::{Phase, Situation};
 use crate::monitoring::telemetry;
-use crate::options::StoreOptions;
 use crate::runtime::timeout::bounded_by;
 
 /// A store counts as idle after this long without a message. Between the messages of a steady
@@ -99,8 +99,11 @@ impl Wake<'_> {
             Ok(opened) => {
                 let relay = self.relay(opened, &starts);
                 let work = Box::pin(async {
-                    if let Err(error) = stop.run_until_cancelled(self.guard(&relay)).await? {
-                        return Some(Err(error));
+                    match stop.run_until_cancelled(self.guard(&relay)).await? {
+                        Ok(true) => {}
+                        // Another process of this name serves it.
+                        Ok(false) => return Some(Ok(Woken::default())),
+                        Err(error) => return Some(Err(error)),
                     }
                     Some(
                         self.deliver(&relay, (&slots, woke_at), purpose, upkeep)
@@ -127,19 +130,11 @@ impl Wake<'_> {
             let destination = &mut configured.destination;
             destination.start = *starts.get(&destination.name).unwrap_or(&destination.start);
         }
-        StoreRelay {
-            bell: self.store.bell.clone(),
-            store_options: StoreOptions {
-                name: Some(self.store.name.to_string()),
-                ..opened.options
-            },
-            checks: opened.checks,
-            max_bytes: self.shared.many.max_bytes,
-            ..StoreRelay::new(opened.store, opened.brokers, self.shared.options.clone())
-        }
+        self.shared.relay(self.store, opened)
     }
 
-    async fn guard(&self, relay: &StoreRelay) -> Result<(), StoreError> {
+    /// Returns whether this relay has got its name in the store.
+    async fn guard(&self, relay: &StoreRelay) -> Result<bool, StoreError> {
         let opening = match self.store.is_guarded.load(Ordering::Relaxed) {
             true => Opening::LaterWake,
             false => Opening::FirstWake,
@@ -150,7 +145,7 @@ impl Wake<'_> {
         };
         bounded_by(OPEN_TIMEOUT, "guard", guarded).await?;
         self.store.is_guarded.store(true, Ordering::Relaxed);
-        Ok(())
+        bounded_by(OPEN_TIMEOUT, "guard", name::take(relay)).await
     }
 
     async fn deliver(
@@ -202,7 +197,7 @@ impl Wake<'_> {
             }
             std::future::pending().await
         };
-        let mut supervisor = Supervisor::new(relay, self.scope, self.stop);
+        let mut supervisor = Supervisor::new(relay, self.scope);
         // Dropping `beside` rolls a round of maintenance or timers back. The rest only reads.
         let ended = tokio::select! {
             biased;

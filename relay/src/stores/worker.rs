@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use outbox_core::fleet::{Declared, Roster};
 use outbox_core::{StoreError, Visit, Visited};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -13,7 +14,6 @@ use super::members::weight;
 use super::schedule::{Found, Next, Now, Schedule, VISIT_SPACING};
 use super::set::StoreHandle;
 use super::shared::Shared;
-use super::source::StoreSource;
 use super::upkeep::Upkeep;
 use super::wake::{Purpose, Wake, Woken};
 use crate::leadership::scope::Scope;
@@ -27,29 +27,35 @@ pub(super) struct StoreWorker {
     pub upkeep: Upkeep,
     failure: Option<Failure>,
     schedule: Schedule,
+    /// By the last visit, this relay is to change a declaration.
+    must_amend: bool,
 }
 
-/// Returns the destinations of `source` that are not paused.
+/// Returns the store's destinations that are not paused, and that this relay may lead.
 pub(super) fn served<'a>(
     visit: &'a Visit,
-    source: &'a dyn StoreSource,
+    store: &'a StoreHandle,
 ) -> impl Iterator<Item = &'a Visited> {
-    let is_ours = |name: &str| source.destinations().iter().any(|d| d.name == name);
+    let is_ours = |name: &str| {
+        store.source.destinations().iter().any(|d| d.name == name)
+            && store.membership.may_lead(name)
+    };
     let all = visit.destinations.iter();
     all.filter(move |found| !found.paused && is_ours(&found.destination.name))
 }
 
 /// Returns whether a wake would deliver, fire a timer, declare, or take over the leases of a dead
 /// relay.
-pub(super) fn has_work(visit: &Visit, source: &dyn StoreSource) -> bool {
-    let differs = source.destinations().iter().any(|wanted| {
+pub(super) fn has_work(visit: &Visit, store: &StoreHandle) -> bool {
+    let differs = store.source.destinations().iter().any(|wanted| {
         let mut stored = visit.destinations.iter().map(|found| &found.destination);
         let stored = stored.find(|stored| stored.name == wanted.name);
         stored.is_none_or(|stored| !wanted.changes(stored).is_empty())
     });
-    differs
+    // Once it has been opened, the membership knows whether a difference is this relay's to declare.
+    (differs && store.membership.config().is_none())
         || visit.timer_in == Some(Duration::ZERO)
-        || served(visit, source).any(|found| found.has_work || found.owner.is_some())
+        || served(visit, store).any(|found| found.has_work || found.owner.is_some())
 }
 
 impl StoreWorker {
@@ -61,6 +67,7 @@ impl StoreWorker {
         Self {
             upkeep,
             failure: None,
+            must_amend: false,
             schedule: Schedule::new(shared.began, phase, shared.many.visit_interval, is_unwell),
             shared,
             store,
@@ -121,7 +128,9 @@ impl StoreWorker {
                 () = store.nudge.notified() => return sleep_until(earliest.min(at)).await,
                 () = store.server.witness.notified(), if !is_failing => return,
                 _ = store.server.recovered.after(recoveries), if is_failing => return,
-                _ = shared.members.changed.after(changes) => {}
+                _ = shared.members.changed.after(changes) => if self.is_proposing() {
+                    return;
+                },
             }
         }
     }
@@ -156,7 +165,9 @@ impl StoreWorker {
         };
         self.visited(&visit);
         let Some(purpose) = self.purpose(&visit, is_rung) else {
-            if let Some(period) = skip_for.filter(|_| !has_work(&visit, &*store.source)) {
+            if let Some(period) =
+                skip_for.filter(|_| !self.has_work(&visit) && !self.is_proposing())
+            {
                 self.schedule
                     .allow_skipping(self.now(), number, began, period);
             }
@@ -182,6 +193,28 @@ impl StoreWorker {
         Some(Some(Instant::now()))
     }
 
+    fn has_work(&self, visit: &Visit) -> bool {
+        self.must_amend || has_work(visit, &self.store)
+    }
+
+    fn is_proposing(&self) -> bool {
+        self.store.membership.proposals(|all| all.is_waiting())
+    }
+
+    /// Compares this relay with the declarations, without opening the store.
+    fn review(&mut self, roster: &Roster) {
+        let (membership, options) = (&self.store.membership, &self.shared.options);
+        if let Some(meeting) = self.shared.members.meeting() {
+            membership.meet(meeting);
+        }
+        let roster = membership.see(roster.clone(), Some(&self.store.name));
+        let is_uncounted = |d: &&Declared| d.skipped().iter().any(|one| one.count.is_none());
+        self.must_amend = !membership.plan(options.lease_ttl).is_empty()
+            || membership.uncounted(&roster).iter().any(is_uncounted);
+        membership.log();
+        membership.alert(&self.scope.alerts, &options.instance);
+    }
+
     fn visited(&mut self, visit: &Visit) {
         let before_me = self.shared.members.before_me(&self.store.name);
         let is_attended = visit
@@ -192,6 +225,9 @@ impl StoreWorker {
         self.store.shown().is_served = self.schedule.serves();
         if !self.schedule.serves() {
             return self.stand_down();
+        }
+        if let Some(roster) = &visit.roster {
+            self.review(roster);
         }
         if self.failure.as_ref().is_some_and(|f| f.step == Step::Visit) {
             Failure::end(&mut self.failure, (&self.scope.alerts, &self.store));
@@ -247,16 +283,16 @@ impl StoreWorker {
         self.scope.gauges.reset();
         self.scope.histories.lock().clear();
         self.upkeep = Upkeep::new(&self.shared, &self.scope);
-        self.failure = None;
+        (self.failure, self.must_amend) = (None, false);
         self.schedule.stood_down();
         *self.store.shown() = Default::default();
     }
 
     fn purpose(&mut self, visit: &Visit, is_rung: bool) -> Option<Purpose<'static>> {
-        let (source, server) = (&*self.store.source, &self.store.server);
+        let server = &self.store.server;
         let found = Found {
-            has_work: has_work(visit, source),
-            is_led: served(visit, source).any(|found| found.owner.is_some()),
+            has_work: self.has_work(visit),
+            is_led: served(visit, &self.store).any(|found| found.owner.is_some()),
             is_rung,
             is_broken: self.failure.is_some() || self.store.shown().is_stopped,
         };
@@ -290,6 +326,7 @@ impl StoreWorker {
     /// Returns the time of the next visit.
     fn failed(&mut self, step: Step, error: &StoreError, is_own: bool) -> Instant {
         self.scope.histories.clear_store_failures();
+        self.store.membership.proposals(|all| all.interrupt());
         let period = self.schedule.period(self.now());
         let failure = Failure::add(&mut self.failure, step, &self.store, error);
         let after = self.shared.options.alerts.outage_after;
@@ -306,8 +343,11 @@ impl StoreWorker {
     }
 
     fn next_visit(&self, visit: &Visit) -> Option<Instant> {
-        let due = served(visit, &*self.store.source).filter_map(|found| found.due_in);
-        let due_in = due.chain(visit.timer_in).min();
+        let due = served(visit, &self.store).filter_map(|found| found.due_in);
+        // A proposal applies one lease TTL after the last relay that it replaces.
+        let is_due = self.is_proposing() && self.shared.members.has_one_group();
+        let proposal = is_due.then_some(self.shared.options.lease_ttl);
+        let due_in = due.chain(visit.timer_in).chain(proposal).min();
         self.schedule.extra_visit(self.now(), due_in)
     }
 

@@ -5,7 +5,7 @@ use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use outbox_core::StoreError;
+use outbox_core::{Opened, Seq, StoreError};
 use tokio::time::Instant;
 
 use super::Context;
@@ -33,8 +33,10 @@ pub(crate) struct History {
     timeouts: u32,
     /// The end and the duration of the last store call that succeeded slowly.
     slow: Option<(Instant, Duration)>,
-    /// How often the lease was given up.
+    /// How often the lease was given up since any relay last delivered.
     handovers: u32,
+    /// The cursor when it last was, and the delivery records that waited before that lead.
+    gave_up_at: Option<(Seq, u64)>,
     /// The store measures what waits, so the job `open_alerts` fires the `lag` alert.
     pub is_lag_surveyed: bool,
     /// What the last lead knew about messages that wait for the broker.
@@ -68,6 +70,21 @@ impl Progress {
     /// Records that the broker has acknowledged messages.
     pub(crate) fn broker_works(&self) {
         self.history().handovers = 0;
+    }
+
+    /// Records where a lead that gives up leaves the destination.
+    pub(crate) fn stalled_at(&self, cursor: Seq, opened: &Opened) {
+        self.history().gave_up_at = Some((cursor, opened.waiting));
+    }
+
+    /// Records the start of a lead. If the cursor has moved without leaving more records behind,
+    /// another relay has delivered, and the fault is this relay's own.
+    pub(crate) fn resumes_at(&self, opened: &Opened) {
+        let mut history = self.history();
+        let has_moved = |(cursor, waiting)| opened.cursor > cursor && opened.waiting <= waiting;
+        if history.gave_up_at.take().is_some_and(has_moved) {
+            history.handovers = 0;
+        }
     }
 }
 
@@ -129,9 +146,9 @@ impl Context {
         self.has_stalled(since, self.options.stall_timeout())
     }
 
-    /// Returns whether the broker has been unreachable for so long that another relay should try.
+    /// Returns whether the broker has taken nothing for so long that another relay should try.
     ///
-    /// Usually no relay can reach it. So each handover in one outage waits longer than the last.
+    /// Usually no relay does better. So each handover in one outage waits longer than the last.
     pub(crate) fn broker_has_stalled(&self, since: Instant) -> bool {
         let handovers = self.progress.history().handovers;
         let first = (self.options.stall_timeout()).max(self.options.alerts.outage_after);

@@ -11,13 +11,13 @@ use crate::delivery::Ended;
 use crate::delivery::machine::{Allowance, Now};
 
 impl Driver {
-    /// Returns why the session must end: a stop, a handover because the broker is unreachable, or
+    /// Returns why the session must end: a stop, a handover because the broker takes nothing, or
     /// an operator's change after the control version `version`.
     pub(super) fn asked_to_end(&self, version: i64) -> Option<Ended> {
-        let unreachable = self.machine.unreachable_since();
+        let failing = self.machine.unreachable_since().or(self.rejected_since);
         if self.context.stop.is_cancelled() {
             Some(Ended::Stopped)
-        } else if unreachable.is_some_and(|since| self.context.broker_has_stalled(since)) {
+        } else if failing.is_some_and(|since| self.context.broker_has_stalled(since)) {
             Some(Ended::Stalled)
         } else {
             (*self.context.control.borrow() > version).then_some(Ended::Changed)

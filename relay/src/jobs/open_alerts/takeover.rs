@@ -14,6 +14,7 @@ use tokio::time::Instant;
 use super::{STORED_AFTER, age, backlog_end, events_end, is_held};
 use crate::alerts::{Alerts, Identity, StoreName, word};
 use crate::leadership::lead::{LEADER_ALERTS, REPLACED_LOG};
+use crate::leadership::membership::SETTINGS;
 use crate::leadership::scope::Scope;
 use crate::leadership::store_relay::StoreRelay;
 use crate::leadership::undeclared::UNDECLARED;
@@ -217,6 +218,7 @@ impl<'a> View<'a> {
         let name = (id.subject.as_deref()).filter(|name| !name.contains(':'));
         if let Some(name) = name.filter(|_| LEADER_ALERTS.contains(&id.kind)) {
             return match self.destination(name) {
+                _ if id.cause() == SETTINGS => if_orphan(Judge::Nobody),
                 None if id.cause() == UNDECLARED
                     && self.relay.brokers.current().contains_key(name) =>
                 {

@@ -18,7 +18,9 @@ use crate::alerts::Identity;
 use crate::delivery::context::lease::Deadline;
 use crate::delivery::context::{Context, Progress};
 use crate::leadership::balance::{View, balance};
+use crate::leadership::heartbeat::Cadence;
 use crate::leadership::lead::{Claims, LEADER_ALERTS, LeadEnd, Leader};
+use crate::leadership::membership::SETTINGS;
 use crate::leadership::undeclared::UNDECLARED;
 use crate::monitoring::telemetry::Meters;
 use crate::runtime::timeout::bounded_by;
@@ -79,7 +81,8 @@ impl Supervisor<'_> {
                 None => Some("was removed"),
                 Some(row) if row.paused => Some(PAUSED),
                 Some(row) if self.observer.runs_elsewhere(row, now) => None,
-                Some(_) if self.brokers.contains_key(name) => continue,
+                Some(_) if self.can_lead(name) => continue,
+                Some(_) if self.brokers.contains_key(name) => None,
                 Some(_) => Some("is no longer in this relay's configuration"),
             };
             reasons.insert(name, reason);
@@ -87,7 +90,8 @@ impl Supervisor<'_> {
             self.scope.histories.lock().remove(name);
         }
         let reason = |id: &Identity| {
-            let is_of_lead = LEADER_ALERTS.contains(&id.kind) && id.cause() != UNDECLARED;
+            let is_of_lead =
+                LEADER_ALERTS.contains(&id.kind) && ![UNDECLARED, SETTINGS].contains(&id.cause());
             let name = id.subject.as_ref().filter(|_| is_of_lead)?;
             reasons.get(name).copied()
         };
@@ -107,19 +111,37 @@ impl Supervisor<'_> {
             chosen.map(|(name, _)| name.clone()).collect()
         };
         let (led, leaving) = (names(false), names(true));
-        let serves =
-            |name: &str| self.brokers.contains_key(name) && !self.resting.contains_key(name);
+        for (name, _) in self
+            .scope
+            .health
+            .led()
+            .iter()
+            .filter(|(_, (_, sent))| *sent > 0)
+        {
+            if led.contains(name) && self.scope.health.outage_of(name).is_none() {
+                self.fitness.clear(name);
+            }
+        }
+        let serves = |name: &str| {
+            let has_to_yield = self.fitness.is_in_doubt(name)
+                && self.scope.health.has_peers()
+                && self.observer.free_for(name, now) < self.others_turn();
+            self.can_lead(name) && !self.resting.contains_key(name) && !has_to_yield
+        };
         // Relays for many stores divide the stores, and not the destinations of each.
         let all = (self.scope.is_one_of_many).then(|| self.brokers.keys().cloned().collect());
-        let plan = balance(&View {
+        let view = View {
             me: &self.relay.options.instance,
             live: self.observer.live(),
+            bystanders: &self.bystanders,
             leases: &board.leases,
             serves: &serves,
             led: &led,
             leaving: &leaving,
             unwanted: all.as_ref().unwrap_or(self.observer.unwanted()),
-        });
+        };
+        let plan = balance(&view);
+        self.get_ready(&view, now);
         for name in plan.release {
             if let Some(led) = self.led.get(&name) {
                 tracing::info!(
@@ -135,6 +157,34 @@ impl Supervisor<'_> {
             self.take(seen, sent, claims.clone());
         }
         self.release_leases(plan.orphaned);
+    }
+
+    /// Sends quick heartbeats while a relay is leaving whose leases this one will claim.
+    fn get_ready(&self, view: &View<'_>, now: Duration) {
+        let leaving = (self.observer).leaving(now, self.relay.options.beat_interval() * 3);
+        let live = view.live - &leaving;
+        let inherits = !leaving.is_empty()
+            && !leaving.contains(view.me)
+            && !balance(&View {
+                live: &live,
+                ..*view
+            })
+            .take
+            .is_empty();
+        let cadence = if inherits {
+            Cadence::Quick
+        } else {
+            Cadence::Regular
+        };
+        self.cadence.send_if_modified(|known| {
+            *known != Cadence::Leaving && std::mem::replace(known, cadence) != cadence
+        });
+    }
+
+    /// Returns a time in which the other relays see a free lease, and take it as unwanted.
+    fn others_turn(&self) -> Duration {
+        let options = &self.relay.options;
+        options.lease_ttl / limits::UNWANTED_DIVISOR + options.beat_interval() * 3
     }
 
     /// Releases leases in the background. The next heartbeat shows those that are left.
@@ -211,9 +261,7 @@ impl Supervisor<'_> {
         };
         self.scope.health.counts(&name, context.meters.sent.total());
         let leader = Leader {
-            store: self.relay.store.clone(),
-            instance: options.instance.clone(),
-            is_strict: self.relay.store_options.is_strict,
+            relay: self.relay.clone(),
             context,
             newest: led.context.subscribe(),
             epoch: led.epoch.clone(),
@@ -253,8 +301,8 @@ impl Supervisor<'_> {
             LeadEnd::HandedOver => return,
             LeadEnd::Lost => limits::LOST_RETRY.min(options.lease_ttl),
             LeadEnd::Stalled => {
-                // Long enough for the others to see the free lease, and to take it as unwanted.
-                options.lease_ttl / limits::UNWANTED_DIVISOR + options.beat_interval() * 3
+                self.fitness.gave_up(&name);
+                self.others_turn()
             }
             LeadEnd::NeedsOperator => limits::STOPPED_RETRY,
         };

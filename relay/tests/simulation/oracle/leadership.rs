@@ -3,10 +3,13 @@
 use super::{Case, Rule};
 use crate::plan::{Condition, Incident, Millis, Plan, Span};
 use crate::spans::Spans;
-use crate::trace::{History, Term};
+use crate::trace::{Call, Fate, History, Term};
 
 /// A route has a leader again within this time.
 pub const TAKEOVER: Millis = 10_000;
+
+/// A leader whose broker has accepted nothing for this long may let another relay try.
+const STALL: Millis = 7_500;
 
 pub fn check(case: &Case) {
     let (plan, history) = (case.plan, case.history);
@@ -54,6 +57,17 @@ fn may_end(case: &Case, term: &Term) -> bool {
     }
     let ending = last_calls(history, term).map_or(term.until, |span| span.0);
     Spans::from_iter(causes).touches(ending.saturating_sub(TAKEOVER), term.until)
+        || (plan.relays > 1 && has_stalled(history, term))
+}
+
+fn has_stalled(history: &History, term: &Term) -> bool {
+    let calls = history.calls.iter().filter(|call| call.epoch == term.epoch);
+    let mut earlier = calls.filter(|call| call.end + STALL <= term.until);
+    let is_accepted = |call: &Call| call.has(|fate| fate == Fate::Stored);
+    let ending = last_calls(history, term).map_or(term.until, |span| span.0);
+    let is_recent = |call: &&Call| (term.until.saturating_sub(STALL)..ending).contains(&call.end);
+    earlier.any(|call| call.has(|fate| fate != Fate::Stored))
+        && !history.calls.iter().filter(is_recent).any(is_accepted)
 }
 
 /// Returns the times after which the bounds begin again.

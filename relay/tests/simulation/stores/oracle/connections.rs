@@ -46,7 +46,8 @@ impl Judge<'_> {
         let intervals = ((END - QUIET) / VISIT_INTERVAL) as usize;
         let backups: usize = (1..self.plan.relays).map(|n| intervals / (4 * n) + 1).sum();
         let mut counts = vec![(0, 0); self.plan.servers.len()];
-        for connection in self.trace.connections.iter().filter(|c| c.from >= QUIET) {
+        let all = self.trace.connections.iter();
+        for connection in all.filter(|c| (QUIET..END).contains(&c.from)) {
             let (visits, wakes) = &mut counts[connection.store];
             *if connection.is_visit { visits } else { wakes } += 1;
         }
