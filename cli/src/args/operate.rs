@@ -48,6 +48,42 @@ pub enum Destination {
         #[command(flatten)]
         everywhere: Everywhere,
     },
+    /// Declare the settings of a running relay now, without waiting for the other relays
+    ///
+    /// Beside running relays, a relay with other settings changes a destination only after they have
+    /// stopped. `outbox status` shows such a change. After this command, relays that send elsewhere
+    /// or in another format stand by.
+    Apply {
+        /// Destination name
+        name: String,
+        /// The relay whose settings apply; required if relays want different ones
+        #[arg(long, value_name = "NAME")]
+        relay: Option<String>,
+        /// Only accept that relay's address as another address of the same broker
+        #[arg(long)]
+        same_broker: bool,
+        /// Show the changes and apply nothing
+        #[arg(long)]
+        dry_run: bool,
+        #[command(flatten)]
+        everywhere: Everywhere,
+    },
+    /// Send the messages that were enqueued before a destination had their topic
+    ///
+    /// Each is sent once, also if you repeat the command. It may arrive after newer messages of its
+    /// key. The search covers the last 2,000,000 messages before the topic was added.
+    CatchUp {
+        /// Destination name
+        name: String,
+        /// Stop reporting them, and send nothing
+        #[arg(long)]
+        discard: bool,
+        /// Count them and change nothing
+        #[arg(long)]
+        dry_run: bool,
+        #[command(flatten)]
+        everywhere: Everywhere,
+    },
 }
 
 /// `outbox unrouted`

@@ -6,7 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use outbox_broker_adapters::{Address, ConnectError, endpoint};
 use outbox_core::{Broker, InboxAdmin, Source};
-use outbox_operations::difference::{Configuration, Configured};
+use outbox_operations::difference::Configuration;
 use outbox_operations::{BrokerError, Brokers};
 
 use crate::brokers;
@@ -19,9 +19,12 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the destinations of `settings`.
 pub(super) fn configuration(settings: &Settings) -> Configuration {
-    let configured = |d: &DestinationSettings| Configured::new(d.destination.clone(), d.says_start);
     let mut configuration = Configuration::default();
-    configuration.destinations = settings.destinations.iter().map(configured).collect();
+    configuration.destinations = settings
+        .destinations
+        .iter()
+        .map(DestinationSettings::configured)
+        .collect();
     configuration.from_file = settings.file.is_some() || !settings.has_default_destination;
     configuration
 }

@@ -1,7 +1,8 @@
-//! `outbox destination`: lists, pauses, resumes, renames and removes destinations.
+//! `outbox destination`: lists and changes destinations.
 
-use outbox_core::{Admin, Counting, Visitor};
+use outbox_core::{Admin, Count, Counting, Visitor};
 use outbox_operations::destination::{self, Changed, Listed};
+use outbox_operations::fleet::{self, Applied, CaughtUp, Choice, Skips};
 use outbox_operations::visits;
 
 use super::configured::configuration;
@@ -46,8 +47,65 @@ pub async fn run(
             remove(name, consent, admin, settings, output).await?
         }
         Destination::Rename { old, new, .. } => rename(old, new, admin, settings, output).await?,
+        Destination::Apply {
+            name,
+            relay,
+            same_broker,
+            dry_run,
+            ..
+        } => {
+            let choice = Choice {
+                relay: relay.as_deref(),
+                is_same_broker: *same_broker,
+                is_dry_run: *dry_run,
+            };
+            let applied = fleet::apply(admin, name, choice).await?;
+            output.emit(&applied, |applied| human_applied(applied, *same_broker))?;
+        }
+        Destination::CatchUp {
+            name,
+            discard,
+            dry_run,
+            ..
+        } => {
+            let action = match (dry_run, discard) {
+                (true, _) => Skips::Count,
+                (_, true) => Skips::Discard,
+                _ => Skips::Send,
+            };
+            let done = fleet::catch_up(admin, name, action).await?;
+            output.emit(&done, |done| human_caught_up(done, action))?;
+        }
     }
     Ok(Exit::Ok)
+}
+
+fn human_applied(applied: &Applied, is_same_broker: bool) -> String {
+    let Applied {
+        destination, relay, ..
+    } = applied;
+    let done = match (applied.applied, is_same_broker) {
+        (true, false) => "now has the settings of",
+        (true, true) => "now also accepts the address of",
+        (false, false) => "would get the settings of",
+        (false, true) => "would also accept the address of",
+    };
+    format!(
+        "{destination}: {done} relay {relay}: {}",
+        applied.changes.join("; ")
+    )
+}
+
+fn human_caught_up(done: &CaughtUp, action: Skips) -> String {
+    let name = &done.destination;
+    let messages = Count::new(done.messages, true).of("skipped message");
+    let topics = done.topics.join(", ");
+    match action {
+        _ if done.messages == 0 => format!("{name}: no skipped messages are left"),
+        Skips::Send => format!("{name}: queued {messages} of {topics}"),
+        Skips::Discard => format!("{name}: {messages} of {topics} will not be sent"),
+        _ => format!("{name}: {messages} of {topics}. Nothing was changed"),
+    }
 }
 
 async fn is_paused(name: &str, admin: &dyn Admin) -> Result<bool, Problem> {
@@ -83,8 +141,7 @@ pub(super) async fn remove(
         let question = format!("Remove destination {name:?} and discard {lost}?");
         ask::confirm(&format!("remove destination {name:?}"), &question, output)?;
     }
-    let text =
-        "removed. A relay that still has it in its configuration creates it again at startup";
+    let text = "removed. A relay that still has it in its configuration creates it again if it starts alone";
     print_result(&plan.execute(admin).await?, text, output)
 }
 

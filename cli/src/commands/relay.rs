@@ -7,6 +7,7 @@ mod one;
 mod reload;
 mod source;
 mod summary;
+mod wait;
 
 use std::sync::Arc;
 

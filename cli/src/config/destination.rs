@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use outbox_broker_adapters::{Address, AddressError, endpoint, names_stores};
 use outbox_core::{Destination, OnDead, Order, Rate, RetryPolicy, TopicPattern, limits};
+use outbox_operations::difference::Configured;
 use serde::Deserialize;
 use serde::de::{Deserializer, Error as _};
 
@@ -23,6 +24,8 @@ pub struct DestinationSettings {
     pub rate: Option<Rate>,
     /// How long a message that a reachable target rejects is held without using attempts.
     pub max_hold: Option<Duration>,
+    /// A topic that is added also gets its earlier messages, if they are recent.
+    pub catch_up: bool,
     /// `start` is set, even if to its default.
     pub says_start: bool,
     /// `on_dead` is set, even if to its default.
@@ -55,6 +58,14 @@ impl DestinationSettings {
         let address = address.with_rename(self.rename.clone());
         let address = address.with_store(self.store.as_deref());
         Ok(address.with_exactly_once(self.exactly_once))
+    }
+
+    /// Returns it in the form that a relay takes.
+    pub fn configured(&self) -> Configured {
+        let mut configured = Configured::new(self.destination.clone(), self.says_start);
+        configured.catches_up = self.catch_up;
+        configured.shape = self.address().ok().map(|address| address.shape());
+        configured
     }
 
     /// Returns the broker's URL, without the options beside it.
@@ -247,6 +258,7 @@ impl Default for DestinationSettings {
             on_dead: None,
             retry: Retry::default(),
             start: None,
+            catch_up: false,
             paused: false,
             exactly_once: false,
             rate: None,
@@ -283,6 +295,9 @@ struct Section {
     /// Where it starts when it is new.
     #[serde(default)]
     start: Option<StartAt>,
+    /// A topic that is added also gets its earlier messages, if they are recent.
+    #[serde(default)]
+    catch_up: bool,
     /// Sends nothing, keeps its cursor.
     #[serde(default)]
     paused: bool,
@@ -363,6 +378,7 @@ impl From<Section> for DestinationSettings {
             exactly_once: section.exactly_once,
             rate: section.rate,
             max_hold: section.retry.max_hold.map(|limit| limit.0),
+            catch_up: section.catch_up,
             says_start: start.is_some(),
             store: None,
             inbox: None,

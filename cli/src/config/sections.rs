@@ -87,6 +87,8 @@ pub struct RelaySettings {
     pub poll_idle: SpanWithin<POLL_IDLE_MIN, POLL_IDLE_MAX>,
     /// An idle relay waits for the next commit inside PostgreSQL.
     pub long_poll: bool,
+    /// At its start, the relay waits for the database and the schema instead of exiting.
+    pub wait_for_store: bool,
     /// With several stores: the time between two visits of an idle one.
     pub visit_interval: SpanWithin<VISIT_INTERVAL_MIN, VISIT_INTERVAL_MAX>,
     /// The most rows of a page.
@@ -105,6 +107,7 @@ impl Default for RelaySettings {
             lease_ttl: SpanWithin(options.lease_ttl),
             poll_idle: SpanWithin(POLL_DORMANT),
             long_poll: true,
+            wait_for_store: false,
             visit_interval: SpanWithin(MultiStoreOptions::default().visit_interval),
             page_rows: Within(page.rows),
             page_bytes: Size(page.bytes),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use outbox_broker_adapters::inbox::{InboxBroker, InboxUrl};
 use outbox_broker_adapters::{Address, connect};
-use outbox_core::{Broker, Destination, Store};
+use outbox_core::{Broker, Destination, Store, StoreError};
 use outbox_relay::{Relay, RelayOptions, StoreOptions, Watching};
 use tokio::sync::OnceCell;
 
@@ -18,6 +18,8 @@ pub struct Embedded {
     /// Each with its name, its topics and its broker's URL.
     destinations: Vec<(String, Vec<String>, String)>,
     options: RelayOptions,
+    catches_up: bool,
+    waits_for_store: bool,
 }
 
 impl Embedded {
@@ -28,6 +30,8 @@ impl Embedded {
             store_url: store_url.into(),
             destinations: Vec::new(),
             options: RelayOptions::default(),
+            catches_up: false,
+            waits_for_store: false,
         }
     }
 
@@ -50,6 +54,20 @@ impl Embedded {
         self
     }
 
+    /// Gives a topic that you add to a destination its earlier messages too, if the first of them is
+    /// less than an hour old. Without this they are reported, and an operator sends them.
+    pub fn catch_up(mut self, enabled: bool) -> Self {
+        self.catches_up = enabled;
+        self
+    }
+
+    /// Makes [`Embedded::connect`] wait while the database is unavailable or is not migrated yet.
+    /// It waits without a limit, and logs each attempt.
+    pub fn wait_for_store(mut self, enabled: bool) -> Self {
+        self.waits_for_store = enabled;
+        self
+    }
+
     /// Connects, runs the guards and declares the destinations. Then [`Relay::run`] delivers.
     ///
     /// # Errors
@@ -62,9 +80,9 @@ impl Embedded {
         if self.destinations.is_empty() {
             return Err("it has no destination. Hint: call `destination`".into());
         }
-        let store = open(self.store_url.clone(), None).await?;
+        let store = self.open_store().await?;
         let mut inboxes = Inboxes::default();
-        let (mut brokers, mut declared) = (BTreeMap::new(), Vec::new());
+        let (mut brokers, mut declared, mut shapes) = (BTreeMap::new(), Vec::new(), Vec::new());
         for (name, topics, url) in self.destinations {
             if brokers.contains_key(&name) {
                 return Err(format!("two destinations are named {name:?}").into());
@@ -86,15 +104,42 @@ impl Embedded {
                 start: Default::default(),
                 paused: false,
             });
+            shapes.push(address.shape());
             brokers.insert(name, broker);
         }
         let mut store_options = StoreOptions::declaring(declared);
+        for (configured, shape) in store_options.destinations.iter_mut().zip(shapes) {
+            (configured.shape, configured.catches_up) = (Some(shape), self.catches_up);
+        }
         // Only the caller's own list replaces the store's inbox.
         store_options.watches_inbox = Some(self.options.watching.is_empty());
         let watching = inboxes.watching(&self.store_url);
         self.options.watching.extend(watching);
         let relay = Relay::new(store, brokers, self.options).with_store_options(store_options);
         Ok(relay.preflight().await?)
+    }
+
+    async fn open_store(&self) -> Result<Arc<dyn Store>, Failure> {
+        let mut failures = 0;
+        loop {
+            let checked = async {
+                let store = open(self.store_url.clone(), None).await?;
+                store.check().await?;
+                Ok::<_, Failure>(store)
+            };
+            let error = match checked.await {
+                Err(error) if self.waits_for_store => error,
+                opened => return opened,
+            };
+            match error.downcast_ref() {
+                Some(StoreError::Outage(_) | StoreError::Schema { .. }) => {
+                    tracing::warn!(%error, "waiting for the store");
+                }
+                _ => return Err(error),
+            }
+            failures += 1;
+            tokio::time::sleep(self.options.outage_backoff.delay(failures)).await;
+        }
     }
 }
 

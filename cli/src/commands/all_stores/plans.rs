@@ -123,6 +123,20 @@ pub fn change_of(command: &Command) -> Result<Option<Change<'_>>, Problem> {
             everywhere,
             Needs::Destination(old),
         ),
+        Command::Destination(Destination::Apply {
+            name, everywhere, ..
+        }) => plain(
+            format!("apply a relay's settings to destination {name:?}"),
+            everywhere,
+            Needs::Nothing,
+        ),
+        Command::Destination(Destination::CatchUp {
+            name, everywhere, ..
+        }) => plain(
+            format!("settle the skipped messages of destination {name:?}"),
+            everywhere,
+            Needs::Destination(name),
+        ),
         Command::Destination(Destination::Remove {
             name,
             consent,

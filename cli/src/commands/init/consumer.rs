@@ -7,6 +7,7 @@ use std::path::Path;
 use tempfile::NamedTempFile;
 use toml::Value;
 
+use super::file::CATCH_UP;
 use crate::config::{Overrides, Settings};
 use crate::exit::{Exit, Problem};
 
@@ -34,8 +35,9 @@ impl Addition {
         let topics = topics.unwrap_or("*").split(',').map(str::trim);
         let topics = Value::Array(topics.filter(|t| !t.is_empty()).map(Value::from).collect());
         let broker = Value::from(format!("inbox:{consumer}"));
-        let text =
-            format!("\n[[destination]]\nname = \"{name}\"\ntopics = {topics}\nbroker = {broker}\n");
+        let text = format!(
+            "\n[[destination]]\nname = \"{name}\"\ntopics = {topics}\nbroker = {broker}\n{CATCH_UP}"
+        );
         Some(Self { name, text })
     }
 

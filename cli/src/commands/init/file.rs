@@ -23,6 +23,10 @@ const SECRETS: &str = ".outbox-secrets";
 const WEBHOOK_RETRY: &str = "# A message that the receiver keeps rejecting uses its retry attempts \
      after this long.\nretry = { max_hold = \"1h\" }\n";
 
+/// A service may commit a new topic's first messages before its relay has started.
+pub(super) const CATCH_UP: &str = "# A topic that you add also gets the messages that were just \
+     enqueued. Relays up to 1.2.0\n# reject this key.\ncatch_up = true\n";
+
 /// What happens to the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -190,7 +194,8 @@ impl Plan {
             let patterns = default.destination.patterns.iter();
             let topics = Value::Array(patterns.map(|p| p.as_str().into()).collect());
             text += &format!(
-                "\n[[destination]]\nname = \"{DEFAULT_NAME}\"\ntopics = {topics}\nbroker = {broker}\n"
+                "\n[[destination]]\nname = \"{DEFAULT_NAME}\"\ntopics = {topics}\nbroker = {broker}\n\
+                 {CATCH_UP}"
             );
             if default.destination.broker.starts_with("http") {
                 text += WEBHOOK_RETRY;

@@ -10,7 +10,7 @@ mod test_message;
 mod topics;
 
 use outbox_core::{Admin, Destination, Finding};
-use outbox_operations::difference;
+use outbox_operations::{difference, fleet};
 
 use super::configured::configuration;
 use super::relay::reject_new_name;
@@ -193,14 +193,25 @@ async fn declare(
 ) -> Result<(), Problem> {
     let stored = admin.declared().await?;
     reject_conflict(plan, &stored, force)?;
-    let configured = plan.settings.destinations.iter();
-    let mut wanted: Vec<Destination> = configured.map(|d| d.destination.clone()).collect();
+    let mut wanted = configuration(&plan.settings).destinations;
     if plan.keeps_file() {
         // The user's own edits take effect when a relay starts or reloads.
-        wanted.retain(|wanted| stored.iter().all(|known| known.name != wanted.name));
+        wanted.retain(|one| {
+            stored
+                .iter()
+                .all(|known| known.name != one.destination.name)
+        });
         let differences = difference::find(admin, &configuration(&plan.settings)).await?;
         let warning = |change| format!("a relay with this configuration will change {change}");
         warnings.extend(differences.iter().map(warning));
     }
-    Ok(admin.declare(&wanted).await?)
+    let store = plan.settings.store_name.as_deref();
+    let waiting = fleet::declare(admin, &wanted, store).await?;
+    warnings.extend(waiting.iter().map(|change| {
+        format!(
+            "relays are running with other settings, so this applies when you have replaced them: \
+             {change}"
+        )
+    }));
+    Ok(())
 }

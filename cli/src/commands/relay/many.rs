@@ -101,7 +101,8 @@ impl Sources {
     async fn set_destinations(&mut self, new: &Settings) -> Result<(), Problem> {
         let old = &self.common.settings;
         let is_same = |(old, new): (&DestinationSettings, &DestinationSettings)| {
-            (&old.destination, old.says_start) == (&new.destination, new.says_start)
+            (&old.destination, old.says_start, old.catch_up)
+                == (&new.destination, new.says_start, new.catch_up)
                 && old.has_same_broker(new)
         };
         if old.destinations.len() == new.destinations.len()

@@ -1,12 +1,13 @@
 //! The relay of a configuration with one store.
 
-use outbox_relay::{PreparedOptions, Relay, RelayOptions, declare};
+use outbox_relay::{PreparedOptions, Relay, RelayOptions};
 use tokio::signal::unix::Signal;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::declare::{log_destinations, store_options};
 use super::reload::{Reloader, reuse_brokers};
+use super::wait;
 use crate::brokers;
 use crate::commands::configured::configuration;
 use crate::commands::{default_destination, reconcile, ui};
@@ -62,23 +63,24 @@ pub async fn run(
     (reloader, mut hangup): (&Reloader, Signal),
     shutdown: CancellationToken,
 ) -> Result<(), Problem> {
-    let store = connect(settings).await?;
+    let connected = wait::for_store(settings, options.http.as_ref(), || connect(settings));
+    let Some(store) = shutdown.run_until_cancelled(connected).await.transpose()? else {
+        return Ok(());
+    };
     let (current, admin) = (reloader.effective.subscribe(), &store.admin);
     let dashboard = match settings.ui.listen {
         Some(_) => Some(ui::bind(current.clone(), admin.clone()).await?),
         None => None,
     };
-    let instance = options.instance.clone();
     let relay = relay(&current, &store, options).await?;
-    let set = relay.brokers();
+    let (set, running) = (relay.brokers(), relay.reloader());
     let apply = async |old: &Settings, new: &Settings| {
         let mut opened = set.current();
         let to_open = reuse_brokers(&mut opened, old, new);
         opened.extend(brokers::open(&to_open).await?);
         let destinations = configuration(new).destinations;
-        declare(&**admin, &destinations, &opened, &instance).await?;
+        running.reload(&destinations, opened).await?;
         log_destinations(new);
-        set.replace(opened);
         Ok(())
     };
     let reloads = async {
