@@ -2,10 +2,11 @@
 //!
 //! A seed draws a [`plan::Plan`]: messages, unhealthy targets and incidents. [`run::run`] plays it
 //! in virtual time and returns a trace. The [`oracle`] compares the trace with the guarantees.
-//! [`stores`] does the same for relays with many stores. `README.md` here explains how to run more
-//! seeds and how to replay one.
+//! [`stores`] does the same for relays with many stores, and [`deploys`] for relays whose
+//! configurations differ. `README.md` here explains how to run more seeds and how to replay one.
 
 mod broker;
+mod deploys;
 mod faults;
 #[allow(dead_code, unused_imports, reason = "the relay suite uses the rest")]
 #[path = "../relay/support/mod.rs"]

@@ -10,12 +10,13 @@ use outbox_core::{
     Pending, Request, Seq, Session, Settlement, StoreError, Unrouted, Waiting,
 };
 
-use super::store::{MemoryStore, Rows, Slot, Tables};
+use super::store::{MemoryStore, Routes, Rows, Slot, Tables};
 
 pub struct MemorySession {
     store: MemoryStore,
     lease: Lease,
     opened: Opened,
+    routes: Routes,
     read: Seq,
     /// Gaps that are open, those handed out as late and not yet settled included.
     gaps: BTreeSet<Seq>,
@@ -49,6 +50,7 @@ impl MemorySession {
             store,
             lease: lease.clone(),
             opened: opened(rows, tables),
+            routes: rows.routes.clone(),
             read: rows.cursor,
             gaps: rows.gaps.clone(),
             handed: BTreeSet::new(),
@@ -67,7 +69,7 @@ impl MemorySession {
                 }
                 Slot::Committed(message) if !self.handed.contains(&seq) && room.takes(message) => {
                     self.handed.insert(seq);
-                    if message.covered_by(&self.opened.destination.patterns) {
+                    if self.routes.cover(message) {
                         late.push(Pending {
                             late: true,
                             ..message.clone()
@@ -209,7 +211,7 @@ impl Session for MemorySession {
             }
             self.gaps.extend(missing.drain(..));
             page.through = seq;
-            if message.covered_by(&self.opened.destination.patterns) {
+            if self.routes.cover(message) {
                 page.messages.push(message.clone());
             } else if tables.counts_unrouted(message, &self.lease.destination) {
                 page.unrouted.push(Unrouted {
@@ -330,6 +332,12 @@ impl Session for MemorySession {
         if let Err(lost) = check(&self.lease, rows) {
             tables.refused_settles += 1;
             return Err(lost);
+        }
+        if rows.routes != self.routes {
+            return Err(StoreError::Other {
+                context: "settle".to_owned(),
+                source: "the destination's routes have changed".into(),
+            });
         }
         assert!(
             settlement.through <= self.read,

@@ -1,15 +1,16 @@
 //! A store in memory that keeps the contract to the letter, with faults on demand.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use chrono::{DateTime, Utc};
 use outbox_core::{
-    Backlog, Beat, Board, Clock, DeliveryState, Destination, Exception, FiredTimers, HeldTimer,
-    KeyRef, Lease, LeaseRow, Maintained, Maintenance, Message, Pending, RelayReport, Request,
-    RequestAction, Requested, Seq, Session, Store, StoreError,
+    Admin, Backlog, Beat, Board, Clock, DeliveryState, Destination, Exception, FiredTimers,
+    HeldTimer, KeyRef, Lease, LeaseRow, Maintained, Maintenance, Message, Pending, RelayReport,
+    Request, RequestAction, Requested, Seq, Session, Store, StoreError, TopicPattern,
 };
 use tokio::sync::watch;
 
@@ -25,10 +26,22 @@ pub enum Slot {
     RolledBack,
 }
 
+/// Which seqs of which topics a destination gets.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Routes(pub Vec<(TopicPattern, RangeInclusive<Seq>)>);
+
+impl Routes {
+    pub fn cover(&self, message: &Pending) -> bool {
+        let mut all = self.0.iter();
+        all.any(|(pattern, seqs)| seqs.contains(&message.seq) && pattern.matches(&message.topic))
+    }
+}
+
 /// One destination's rows.
 #[derive(Debug)]
 pub struct Rows {
     pub config: Destination,
+    pub routes: Routes,
     pub owner: Option<String>,
     pub epoch: i64,
     pub control_version: i64,
@@ -53,6 +66,7 @@ pub struct Tables {
     began: Vec<DateTime<Utc>>,
     pub destinations: BTreeMap<String, Rows>,
     pub beats: BTreeMap<String, i64>,
+    pub beat_times: BTreeMap<String, DateTime<Utc>>,
     /// When each relay last visited, and how long that is valid.
     pub visits: BTreeMap<String, (DateTime<Utc>, Duration)>,
     next_request: i64,
@@ -115,6 +129,7 @@ pub struct MemoryStore {
     pub clock: Arc<dyn Clock>,
     /// Settles wait while it is true.
     pub settles_hang: Arc<watch::Sender<bool>>,
+    pub admin: Option<Arc<dyn Admin>>,
 }
 
 impl MemoryStore {
@@ -132,6 +147,7 @@ impl MemoryStore {
             tables: Arc::default(),
             clock,
             settles_hang: Arc::new(watch::Sender::new(false)),
+            admin: None,
         }
     }
 
@@ -142,7 +158,9 @@ impl MemoryStore {
     }
 
     pub fn declare(&self, config: Destination) {
+        let routes = config.patterns.iter().map(|p| (p.clone(), 1..=Seq::MAX));
         let rows = Rows {
+            routes: Routes(routes.collect()),
             owner: None,
             epoch: 0,
             control_version: 1,
@@ -288,7 +306,7 @@ impl Tables {
 
     /// Returns whether no destination covers `message`, and `counter` is the one that reports it.
     pub fn counts_unrouted(&self, message: &Pending, counter: &str) -> bool {
-        let covered = |rows: &Rows| message.covered_by(&rows.config.patterns);
+        let covered = |rows: &Rows| rows.routes.cover(message);
         let first = self.destinations.keys().next().map(String::as_str);
         first == Some(counter) && !self.destinations.values().any(covered)
     }
@@ -348,6 +366,10 @@ impl Tables {
 
 #[async_trait]
 impl Store for MemoryStore {
+    fn admin_port(&self) -> Option<Arc<dyn Admin>> {
+        self.admin.clone()
+    }
+
     async fn check(&self) -> Result<(), StoreError> {
         match self.tables().down {
             true => Err(StoreError::Outage("the store is down".into())),
@@ -421,6 +443,7 @@ impl Store for MemoryStore {
         }
         tables.calls += 1;
         *tables.beats.entry(instance.to_owned()).or_default() += 1;
+        (tables.beat_times).insert(instance.to_owned(), self.clock.now());
         let instances = tables.beats.iter().map(|(instance, beat)| Beat {
             instance: instance.clone(),
             beat: *beat,
@@ -506,6 +529,7 @@ impl Store for MemoryStore {
         let mut tables = self.tables();
         if !tables.keeps_leavers {
             tables.beats.remove(instance);
+            tables.beat_times.remove(instance);
         }
         Ok(())
     }
