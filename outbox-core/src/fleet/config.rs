@@ -98,14 +98,19 @@ impl RelayConfig {
     }
 
     /// Names the relays that can do each other's work in every store. Only those divide many stores
-    /// among themselves, or the stores of a relay that stands by would have no leader.
+    /// among themselves. Otherwise the stores of a relay that stands by would have no leader, and a
+    /// new topic would be added only to some.
     pub fn group(&self) -> String {
         let mut all = self.clone();
         all.set_store("");
+        let topics = |settings: &Settings| -> BTreeSet<String> {
+            let patterns = settings.destination.patterns.iter();
+            patterns.map(ToString::to_string).collect()
+        };
         let shapes: Vec<_> = all
             .destinations
             .iter()
-            .map(|(n, s)| (n, &s.shape))
+            .map(|(n, s)| (n, &s.shape, topics(s)))
             .collect();
         digest(&serde_json::json!([shapes, self.unchecked, self.is_failing]).to_string())
     }
