@@ -65,18 +65,28 @@ async fn it_does_not_queue_for_a_lock() {
 #[tokio::test]
 async fn it_stays_out_of_the_log_of_slow_statements() {
     let stage = Stage::new().await;
-    for (slow, expected) in [
-        ("0", None),
-        ("50ms", None),
-        ("100ms", Some(false)),
-        ("1min", Some(false)),
+    let name = stage.database.name();
+    let alter = async |change: String| {
+        let sql = format!("alter database \"{name}\" {change}");
+        let altered = sqlx::query(AssertSqlSafe(sql)).execute(stage.pool());
+        altered.await.expect("alter");
+    };
+    for setting in [
+        "log_min_duration_statement",
+        "log_min_duration_sample",
+        "auto_explain.log_min_duration",
     ] {
-        let name = stage.database.name();
-        let set = format!("alter database \"{name}\" set log_min_duration_statement = '{slow}'");
-        let set = sqlx::query(AssertSqlSafe(set)).execute(stage.pool());
-        set.await.expect("set");
-        let store = connect(stage.database.url(), "outbox").await;
-        let ended = store.long_poll(0, STEP).await;
-        assert_eq!(ended.expect("long poll"), expected, "{slow}");
+        for (slow, expected) in [
+            ("0", None),
+            ("50ms", None),
+            ("100ms", Some(false)),
+            ("1min", Some(false)),
+        ] {
+            alter(format!("set {setting} = '{slow}'")).await;
+            let store = connect(stage.database.url(), "outbox").await;
+            let ended = store.long_poll(0, STEP).await;
+            assert_eq!(ended.expect("long poll"), expected, "{setting} = {slow}");
+        }
+        alter(format!("reset {setting}")).await;
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use outbox_core::{Class, Seq, Store, StoreError};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
 
@@ -16,6 +16,9 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// A store's long poll ends sooner than this.
 const DURATION_MAX: Duration = Duration::from_secs(1);
 
+/// A long poll that ends sooner without a message has given way to other transactions.
+const DURATION_MIN: Duration = Duration::from_millis(40);
+
 /// How long the relay only polls after an outage, and after the store has declined.
 const RETRY_AFTER_OUTAGE: Duration = Duration::from_secs(5);
 const RETRY_AFTER_REJECTION: Duration = Duration::from_secs(60);
@@ -26,6 +29,9 @@ pub(super) struct LongPoll {
     /// A task, because it outlives the wait of the destination that began it.
     running: Option<AbortOnDropHandle<Result<Option<bool>, StoreError>>>,
     retry_at: Instant,
+    began: Instant,
+    /// The last one gave way. The first step of the next then passes here, without a snapshot.
+    has_given_way: bool,
 }
 
 impl std::fmt::Debug for LongPoll {
@@ -40,6 +46,8 @@ impl LongPoll {
             store,
             running: None,
             retry_at: Instant::now(),
+            began: Instant::now(),
+            has_given_way: false,
         }
     }
 
@@ -53,8 +61,14 @@ impl LongPoll {
             && Instant::now() >= self.retry_at
             && let Some(store) = self.store.clone()
         {
-            let call =
-                async move { bounded_by(TIMEOUT, "long poll", store.long_poll(after, step)).await };
+            let pause = std::mem::take(&mut self.has_given_way).then_some(step);
+            self.began = Instant::now() + pause.unwrap_or_default();
+            let call = async move {
+                if let Some(pause) = pause {
+                    sleep(pause).await;
+                }
+                bounded_by(TIMEOUT, "long poll", store.long_poll(after, step)).await
+            };
             self.running = Some(AbortOnDropHandle::new(tokio::spawn(call.in_current_span())));
         }
     }
@@ -75,7 +89,10 @@ impl LongPoll {
         let result = running.await;
         self.running = None;
         let pause = match result {
-            Ok(Ok(Some(has_message))) => return has_message,
+            Ok(Ok(Some(has_message))) => {
+                self.has_given_way = !has_message && self.began.elapsed() < DURATION_MIN;
+                return has_message;
+            }
             Ok(Err(error)) => {
                 // The polls take over, and report an outage if there is one.
                 tracing::debug!(target: logger::BELL, %error, "a long poll failed");
