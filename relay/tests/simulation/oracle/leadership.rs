@@ -55,9 +55,13 @@ fn may_end(case: &Case, term: &Term) -> bool {
             .filter(|s| s.condition == Condition::Unreachable);
         causes.extend(outages.map(|s| (s.from, s.until)).chain([(0, 0)]));
     }
+    for other in case.trace.iter().filter(|_| plan.relays > 1) {
+        let ended = other.sessions.iter().filter(|t| t.until < Millis::MAX);
+        let stalled = ended.filter(|term| has_stalled(other, term));
+        causes.extend(stalled.map(|term| (term.until, term.until)));
+    }
     let ending = last_calls(history, term).map_or(term.until, |span| span.0);
     Spans::from_iter(causes).touches(ending.saturating_sub(TAKEOVER), term.until)
-        || (plan.relays > 1 && has_stalled(history, term))
 }
 
 fn has_stalled(history: &History, term: &Term) -> bool {

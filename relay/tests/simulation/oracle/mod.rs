@@ -67,6 +67,8 @@ struct Case<'a> {
     plan: &'a Plan,
     route: usize,
     history: &'a History,
+    /// The histories of all routes.
+    trace: &'a Trace,
     /// By seq: the calls that contained a message.
     tries: Vec<Vec<(&'a Call, Fate)>>,
     /// By seq: the states that the store has had for a message. `None` is sent.
@@ -80,8 +82,8 @@ struct Case<'a> {
 
 pub fn judge(plan: &Plan, trace: &Trace) -> Violations {
     let violations = RefCell::default();
-    for (route, history) in trace.iter().enumerate() {
-        let case = Case::new(plan, route, history, &violations);
+    for route in 0..trace.len() {
+        let case = Case::new(plan, route, trace, &violations);
         safety::check(&case);
         order::check(&case);
         duplicates::check(&case);
@@ -108,9 +110,10 @@ impl<'a> Case<'a> {
     fn new(
         plan: &'a Plan,
         route: usize,
-        history: &'a History,
+        trace: &'a Trace,
         violations: &'a RefCell<Violations>,
     ) -> Self {
+        let history = &trace[route];
         let mut tries = vec![Vec::new(); plan.messages.len() + 1];
         for call in &history.calls {
             for &(seq, fate) in &call.messages {
@@ -130,6 +133,7 @@ impl<'a> Case<'a> {
             plan,
             route,
             history,
+            trace,
             tries,
             states,
             failures: history.failures.iter().copied().collect(),
