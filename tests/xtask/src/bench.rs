@@ -24,9 +24,10 @@ pub fn run(name: &str, rest: &[&str]) -> Result<bool> {
     let Some(built) = build("build in release mode", &BUILD)? else {
         return Ok(false);
     };
-    let mut bench = if name == "handlers" {
+    let mut bench = if ["handlers", "sidecar"].contains(&name) {
         let mut python = Command::new("python3");
-        python.args(["tests/bench/handlers", "--binary"]);
+        python.env("PYTHONPATH", "tests/bench/handlers");
+        python.args([&format!("tests/bench/{name}"), "--binary"]);
         python.arg(built.program("outbox")?);
         python
     } else {
