@@ -59,6 +59,7 @@ nav:
       - operations/dashboard.md
       - operations/monitoring.md
       - operations/runbooks.md
+      - operations/sidecar.md
       - operations/kubernetes.md
       - operations/roles.md
       - operations/migrations.md
