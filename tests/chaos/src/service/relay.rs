@@ -16,7 +16,7 @@ use outbox_postgres::{PostgresOptions, PostgresStore};
 use outbox_sqlite::SqliteStore;
 use tokio_util::sync::CancellationToken;
 
-/// The store and its destination, which covers every topic.
+/// The store and its destination.
 #[derive(Clone, Debug, Args)]
 pub struct Arguments {
     /// The store's URL
@@ -34,18 +34,29 @@ pub struct Arguments {
     /// Start a new destination after the last message
     #[arg(long)]
     start_at_end: bool,
+    /// A topic pattern
+    #[arg(long, default_value = "*")]
+    topic: Vec<String>,
+    /// Send the earlier messages of a new topic
+    #[arg(long, conflicts_with_all = ["rename", "start_at_end"])]
+    catch_up: bool,
+    /// The relay's name
+    #[arg(long)]
+    instance: Option<String>,
 }
 
 pub(super) async fn run(arguments: &Arguments, shutdown: CancellationToken) -> Result<()> {
-    let options = RelayOptions {
+    let mut options = RelayOptions {
         lease_ttl: Duration::from_secs(arguments.lease_ttl),
         ..RelayOptions::default()
     };
+    options.instance = arguments.instance.clone().unwrap_or(options.instance);
     let is_plain = arguments.rename.is_empty() && !arguments.start_at_end;
     let relay = if is_plain && !arguments.store.starts_with("sqlite:") {
         let embedded = Embedded::new(&arguments.store).options(options);
-        let embedded = embedded.destination(&arguments.name, &["*"], &arguments.broker);
-        embedded.connect().await?
+        let topics: Vec<_> = arguments.topic.iter().map(String::as_str).collect();
+        let embedded = embedded.destination(&arguments.name, &topics, &arguments.broker);
+        embedded.catch_up(arguments.catch_up).connect().await?
     } else {
         assemble(arguments, options).await?
     };
@@ -62,9 +73,10 @@ async fn assemble(arguments: &Arguments, options: RelayOptions) -> Result<Relay>
         Some(inbox) => (inbox.to_string(), queue(&inbox, &store).await?),
         None => (address.to_string(), endpoint(&address)?.broker().await?),
     };
+    let patterns = arguments.topic.iter().map(|topic| topic.parse());
     let destination = Destination {
         name: arguments.name.clone(),
-        patterns: vec!["*".parse()?],
+        patterns: patterns.collect::<Result<_, _>>()?,
         broker: shown,
         order: Default::default(),
         on_dead: Default::default(),

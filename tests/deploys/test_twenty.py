@@ -1,0 +1,72 @@
+"""Twenty relays move from the bundled broker to Apache Kafka and back, under traffic."""
+
+import uuid
+
+from databases import as_text
+from processes import Process
+from service import PATIENCE, Version
+from support import reserved_port, variable, wait
+
+REPLICAS = 20
+
+
+def roll(service, relays, before, after):
+    """Replaces four replicas at a time. In each step but the last, an old one restarts."""
+    new = []
+    while relays:
+        started = [service.spawn(after) for _ in range(4)]
+        for relay in started:
+            service.await_start(relay)
+            relays.pop().stop()
+        new += started
+        if relays:
+            relays[0].kill()
+            relays[0] = service.start(before)
+    return new
+
+
+def test_deploy_to_kafka_and_rollback_apply_every_message_once_and_in_order(service):
+    service.lease_seconds = 5
+    outbox, store, prefix = service.outbox, service.stores["a"], uuid.uuid4().hex[:8]
+    orders, refunds = f"{prefix}.orders", f"{prefix}.refunds"
+    port = service.stack.enter_context(reserved_port())
+    broker = [outbox.binary, "broker", "--listen", f"127.0.0.1:{port}"]
+    service.serve(Process(outbox, "broker", broker), port)
+    old = Version(f"log://127.0.0.1:{port}", (orders,))
+    new = Version(variable("OUTBOX_TEST_KAFKA_URL"), (orders, refunds))
+    for version in (old, new):
+        address = version.broker.partition("://")[2]
+        for topic in version.topics:
+            outbox.run("topic", "create", topic, "--partitions", "2", "--broker", address)
+
+    def consume(version):
+        """Each broker has its own consumer, so no inbox hides a message that took both ways."""
+        command = [variable("OUTBOX_TEST_SERVICE"), "service", "consumer", store.url]
+        name = version.broker.partition(":")[0]
+        command += [version.broker, name, f"{prefix}.*"]
+        return service.launch(Process(outbox, f"consumer-{name}", command))
+
+    def applied():
+        return [int(as_text(p)) for (p,) in service.sql("select payload from effect order by n")]
+
+    def await_applied():
+        wanted = set(range(len(service.commits)))
+        wait(f"{len(wanted)} effects", lambda: wanted <= set(applied()), PATIENCE)
+
+    consumers = [consume(old), consume(new)]
+    relays, topics = [service.spawn(old) for _ in range(REPLICAS)], [orders]
+    with service.traffic(topics):
+        for relay in relays:
+            service.await_start(relay)
+        await_applied()
+        topics.append(refunds)
+        relays = roll(service, relays, old, new)
+        await_applied()
+        topics.remove(refunds)
+        relays = roll(service, relays, new, old)
+        await_applied()
+    await_applied()
+
+    assert all(process.is_running() for process in consumers + relays)
+    service.assert_exact(applied())
+    assert f"were sent to {new.broker}" in service.status()
