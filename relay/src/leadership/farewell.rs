@@ -25,6 +25,9 @@ const NOTICE_MARGIN: Duration = Duration::from_millis(150);
 /// The pause between two counts of what is left.
 const COUNT_INTERVAL: Duration = Duration::from_millis(100);
 
+/// Delivery records count as stuck if nothing has been sent for this long.
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// The timeout of each read. A store that hangs must not use up the grace.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -82,20 +85,29 @@ impl Farewell<'_> {
     /// Waits while these destinations deliver messages from before `began`. Returns whether nothing
     /// at all waits there.
     async fn drain(&self, names: &[String], began: Instant) -> bool {
+        let (mut sent, mut sent_at) = (0, Instant::now());
         while !names.is_empty() {
             let age = began.elapsed().as_secs_f64();
             let Some(left) = waiting(self.relay, names).await else {
                 return false;
             };
             let led = self.scope.health.led();
+            let total = led.values().map(|(_, sent)| sent).sum();
+            if std::mem::replace(&mut sent, total) != total {
+                sent_at = Instant::now();
+            }
             let can_be_sent = |tally: &Tally| {
                 let state = led.get(&tally.destination).map(|(state, _)| state);
-                !matches!(
+                let is_down = matches!(
                     state,
                     Some(LeadState::Outage { .. } | LeadState::Stopped { .. })
-                ) && tally
-                    .oldest_pending_seconds
-                    .is_some_and(|oldest| oldest >= age)
+                );
+                let is_old = |seconds: Option<f64>| seconds.is_some_and(|oldest| oldest >= age);
+                // A slow target's messages wait in records, as do those behind a failed one.
+                let has_moving_records = tally.waiting > tally.pending
+                    && is_old(tally.oldest_waiting_seconds)
+                    && sent_at.elapsed() < PROGRESS_TIMEOUT;
+                !is_down && (is_old(tally.oldest_pending_seconds) || has_moving_records)
             };
             if !left.iter().any(can_be_sent) {
                 return left.is_empty();
