@@ -59,3 +59,8 @@ pub use request::{RequestPlan, selected};
 pub use retention::RetentionWalk;
 pub use route::Route;
 pub use timer::{Recurrence, recur, timer_scope, timers_finding};
+
+/// Begins the hint for a database that does not exist. A service's migration may still create it,
+/// so a relay that waits for its store also waits after this rejection.
+#[doc(hidden)]
+pub const NO_DATABASE_HINT: &str = "create the database, or correct its name";

@@ -1,6 +1,7 @@
 //! Maps the server's errors to those of the store contract.
 
 use outbox_core::StoreError;
+use outbox_core::store_rules::NO_DATABASE_HINT;
 use sqlx::mysql::MySqlDatabaseError;
 
 pub(crate) const MIGRATE: &str = "run `outbox migrate`";
@@ -87,7 +88,7 @@ pub(crate) fn failed(context: &str, source: sqlx::Error) -> StoreError {
             "check the user, its password, and the hosts that it may connect from"
         }
         Some(1820 | 1862) => "set a new password for this login",
-        Some(1049) => "create the database, or correct its name in the URL",
+        Some(1049) => return refused(problem, &format!("{NO_DATABASE_HINT} in the URL")),
         Some(1153) => "set max_allowed_packet to at least 16M on the server",
         Some(NO_DEFINER) => {
             "procedures and triggers run as the account that created them. Create that account \

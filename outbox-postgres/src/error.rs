@@ -1,6 +1,7 @@
 //! Converts the errors of sqlx and the server to [`StoreError`].
 
 use outbox_core::StoreError;
+use outbox_core::store_rules::NO_DATABASE_HINT;
 
 /// The hint for a privilege error, until a caller replaces it with the role that it needs.
 pub(crate) const ANY_ROLE: &str = "grant this login outbox_relay (to run a relay), outbox_operator \
@@ -38,7 +39,7 @@ fn from_sqlstate(context: &str, code: &str, message: &str, error: sqlx::Error) -
         // Connection exceptions, shutdown and start-up, too many connections, a lost sync.
         "57P01" | "57P02" | "57P03" | "57P05" | "53300" => StoreError::Outage(Box::new(error)),
         _ if code.starts_with("08") => StoreError::Outage(Box::new(error)),
-        "3D000" => refused("create the database, or correct its name in store.url"),
+        "3D000" => refused(&format!("{NO_DATABASE_HINT} in store.url")),
         // The first connection has succeeded by now, so a password is being rotated.
         _ if code.starts_with("28") => StoreError::Outage(Box::new(error)),
         "42501" if message.contains("row-level security") => refused(

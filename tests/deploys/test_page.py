@@ -106,3 +106,10 @@ def test_relay_waits_for_a_database_that_is_down(service):
         relay.says("waiting for the store").probe()
         relay.child.terminate()
         assert relay.child.wait(PATIENCE) == 0
+
+
+@pytest.mark.parametrize("service", ["postgres binary", "mysql binary"], indirect=True)
+def test_relay_waits_for_a_database_that_is_not_created_yet(service):
+    store = service.stores["a"]
+    store.url = store.url.replace(store.name, f"{store.name}_later")
+    Container(service, "early", FIRST_FILE, "inbox:first").says("waiting for the store").probe()

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use outbox_broker_adapters::inbox::{InboxBroker, InboxUrl};
 use outbox_broker_adapters::{Address, connect};
+use outbox_core::store_rules::NO_DATABASE_HINT;
 use outbox_core::{Broker, Destination, Store, StoreError};
 use outbox_relay::{Relay, RelayOptions, StoreOptions, Watching};
 use tokio::sync::OnceCell;
@@ -132,11 +133,11 @@ impl Embedded {
                 opened => return opened,
             };
             match error.downcast_ref() {
-                Some(StoreError::Outage(_) | StoreError::Schema { .. }) => {
-                    tracing::warn!(%error, "waiting for the store");
-                }
+                Some(StoreError::Outage(_) | StoreError::Schema { .. }) => {}
+                Some(StoreError::Refused { cure, .. }) if cure.starts_with(NO_DATABASE_HINT) => {}
                 _ => return Err(error),
             }
+            tracing::warn!(%error, "waiting for the store");
             failures += 1;
             tokio::time::sleep(self.options.outage_backoff.delay(failures)).await;
         }

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use outbox_core::store_rules::NO_DATABASE_HINT;
 use outbox_relay::{Backoff, HttpOptions, HttpServer, Monitored, RelayError};
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -27,8 +28,8 @@ impl Monitored for Waiting {
     }
 }
 
-/// Calls `connect`. With the setting, it repeats that while the database is unavailable or lacks
-/// this version's schema, and serves the probes meanwhile. Time repairs no other error.
+/// Calls `connect`. With the setting, it repeats that while the database is unavailable, missing
+/// or without this version's schema, and serves the probes meanwhile.
 pub async fn for_store<T, F: Future<Output = Result<T, Problem>>>(
     settings: &Settings,
     http: Option<&HttpOptions>,
@@ -56,7 +57,7 @@ pub async fn for_store<T, F: Future<Output = Result<T, Problem>>>(
         let mut failures = 0;
         loop {
             match connect().await {
-                Err(problem) if matches!(problem.exit, Exit::Unreachable | Exit::Schema) => {
+                Err(problem) if may_pass(&problem) => {
                     let problem = format!("failed to {}", problem.text);
                     tracing::warn!(problem, "waiting for the store");
                 }
@@ -67,4 +68,9 @@ pub async fn for_store<T, F: Future<Output = Result<T, Problem>>>(
         }
     };
     tokio::join!(attempts, probes).0
+}
+
+fn may_pass(problem: &Problem) -> bool {
+    matches!(problem.exit, Exit::Unreachable | Exit::Schema)
+        || problem.text.contains(NO_DATABASE_HINT)
 }
