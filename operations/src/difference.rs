@@ -95,14 +95,22 @@ pub async fn find(
     let changes = |configured: &Configured| {
         let ours = &configured.destination;
         let stored = stored.iter().find(|stored| stored.name == ours.name)?;
-        let mut changes = ours.changes(stored);
-        // Another URL is reported already.
-        let declared = roster
-            .as_ref()
-            .and_then(|roster| roster.declared(&ours.name));
-        if let Some(declared) = declared.filter(|_| ours.broker == stored.broker) {
-            changes.extend(declared.mismatches(&configured.settings(declared.store())));
+        let declared = roster.as_ref().and_then(|all| all.declared(&ours.name));
+        let mismatches = declared.map(|d| d.mismatches(&configured.settings(d.store())));
+        let terms = declared.and_then(|declared| declared.terms.as_ref());
+        let is_alias = terms.is_some_and(|terms| !terms.aliases.is_empty())
+            && mismatches.as_ref().is_some_and(Vec::is_empty);
+        let mut compared = ours.clone();
+        if is_alias {
+            compared.broker.clone_from(&stored.broker);
         }
+        let mut changes = compared.changes(stored);
+        // Another URL is reported already.
+        changes.extend(
+            mismatches
+                .filter(|_| ours.broker == stored.broker)
+                .unwrap_or_default(),
+        );
         (!changes.is_empty()).then(|| Difference {
             destination: ours.name.clone(),
             changes,

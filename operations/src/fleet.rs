@@ -45,6 +45,8 @@ pub struct CaughtUp {
     pub messages: u64,
     /// Whether they were queued.
     pub queued: bool,
+    /// Whether they are no longer reported, and will not be sent.
+    pub discarded: bool,
 }
 
 /// Whose settings [`apply`] declares, and how.
@@ -124,8 +126,18 @@ pub async fn apply(admin: &dyn Admin, name: &str, choice: Choice<'_>) -> Result<
     let fleet = port(admin)?;
     for _ in 0..ATTEMPTS {
         let roster = fleet.roster().await?;
+        if !roster
+            .relays
+            .iter()
+            .any(|peer| peer.config.as_ref().is_some_and(|c| c.has(name)))
+        {
+            check_exists(&roster, name)?;
+        }
         let (peer, settings, changes) = choose(&roster, name, choice.relay)?;
         let declared = roster.declared(name);
+        if choice.relay.is_none() && !choice.is_same_broker && !choice.is_dry_run {
+            check_keeps_topics(declared, peer, settings)?;
+        }
         let mut amendment = match choice.is_same_broker {
             true => alias(&roster, declared, settings)?,
             false => {
@@ -193,6 +205,28 @@ fn choose<'a>(
     })
 }
 
+/// An old replica that has restarted during a deploy proposes to remove the new topics.
+fn check_keeps_topics(
+    declared: Option<&Declared>,
+    peer: &Peer,
+    settings: &Settings,
+) -> Result<(), Error> {
+    let mut topics = declared.iter().flat_map(|d| &d.destination.patterns);
+    let Some(topic) = topics.find(|topic| !settings.destination.patterns.contains(topic)) else {
+        return Ok(());
+    };
+    let (relay, topic) = (&peer.name, topic.as_str());
+    let problem = format!("the settings of relay {relay} would remove the topic {topic:?}");
+    let hint = format!("if they are not outdated, pass --relay {relay}");
+    Err(rejected(problem, &hint))
+}
+
+fn check_exists(roster: &Roster, name: &str) -> Result<(), StoreError> {
+    let names = roster.destinations.iter();
+    let names: Vec<_> = names.map(|d| d.destination.name.clone()).collect();
+    outbox_core::store_rules::check_exists(name, &names)
+}
+
 fn alias(
     roster: &Roster,
     declared: Option<&Declared>,
@@ -223,16 +257,13 @@ pub async fn catch_up(admin: &dyn Admin, name: &str, action: Skips) -> Result<Ca
     let fleet = port(admin)?;
     for _ in 0..ATTEMPTS {
         let roster = fleet.roster().await?;
-        let names = roster
-            .destinations
-            .iter()
-            .map(|d| d.destination.name.clone());
-        outbox_core::store_rules::check_exists(name, &names.collect::<Vec<_>>())?;
+        check_exists(&roster, name)?;
         let mut done = CaughtUp {
             destination: name.to_owned(),
             topics: Vec::new(),
             messages: 0,
             queued: action == Skips::Send,
+            discarded: action == Skips::Discard,
         };
         let Some(declared) = roster.declared(name).filter(|d| !d.skipped().is_empty()) else {
             return Ok(done);
@@ -252,10 +283,23 @@ pub async fn catch_up(admin: &dyn Admin, name: &str, action: Skips) -> Result<Ca
         }
         if let Some(queued) = fleet.amend(&[amendment]).await? {
             done.messages = if done.queued { queued } else { done.messages };
+            if done.discarded {
+                forget_unrouted(admin, declared.skipped()).await?;
+            }
             return Ok(done);
         }
     }
     Err(keeps_changing(name))
+}
+
+/// The same messages are also reported as unrouted, if no other destination had their topic.
+async fn forget_unrouted(admin: &dyn Admin, skipped: &[Skipped]) -> Result<(), StoreError> {
+    for found in admin.status().await?.unrouted {
+        if skipped.iter().any(|one| one.pattern.matches(&found.topic)) {
+            admin.forget_unrouted(&found.topic).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Returns the declarations that a relay with `own` must compare with, to notice a rename. A

@@ -45,7 +45,9 @@ fn settings(roster: &Roster, declared: &Declared) -> Vec<Finding> {
         };
         let stands_by = !declared.mismatches(own).is_empty();
         let differences = declared.differences(own, config.retention);
-        if stands_by || (own.proposal.is_some() && !differences.is_empty()) {
+        let mut topics = own.destination.patterns.iter();
+        let lacks_a_topic = topics.any(|one| !declared.destination.patterns.contains(one));
+        if stands_by || lacks_a_topic || (own.proposal.is_some() && !differences.is_empty()) {
             let group = groups
                 .entry((stands_by, differences.join("; ")))
                 .or_default();
@@ -66,8 +68,8 @@ fn settings(roster: &Roster, declared: &Declared) -> Vec<Finding> {
         let apply = format!("`outbox destination apply {name} --relay {first}`");
         let hint = match group.proposal.map(|proposal| &proposal.obstacle) {
             Some(None) => format!(
-                "the change applies when the last relay with the declared settings has stopped. \
-                 To apply it now, run {apply}"
+                "this is normal during a deploy. If these settings are outdated, stop those \
+                 relays. If they are new, they apply when the others have stopped, or with {apply}"
             ),
             obstacle => {
                 if let Some(Some(obstacle)) = obstacle {
@@ -129,15 +131,16 @@ fn rollback(roster: &Roster, declared: &Declared) -> Option<Finding> {
         && roster.now - former.at < ROLLBACK_SHOWN;
     let text = format!(
         "destination {name:?} returned to its earlier broker at {}. Its messages from seq {} to {} \
-         were sent to {}",
+         were sent to {}, as were earlier ones that committed late, were retried or had a topic \
+         that was added then",
         former.at.to_rfc3339_opts(SecondsFormat::Secs, true),
         former.after + 1,
         former.through,
         former.broker
     );
     let hint = format!(
-        "let the consumers finish reading there, or send what they lack with `outbox reconcile -d \
-         {name} --resend`. This warning ends after an hour"
+        "let the consumers finish reading there, or send the messages here too with `outbox resend \
+         -d {name} --since TIME`, from the start of the deploy. This warning ends after an hour"
     );
     is_shown.then(|| finding("rollback", &text, Some((Severity::Warning, hint))))
 }

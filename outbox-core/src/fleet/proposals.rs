@@ -23,10 +23,12 @@ const MINORITY_WAIT: Duration = Duration::from_secs(60);
 const UPGRADE_TIME: TimeDelta = TimeDelta::minutes(10);
 
 const REMOVED: &str = "an operator has removed it, and it would send every retained message again";
-const FOREIGN: &str = "it shares no topic with the declaration, so it may be another service's";
+const FOREIGN: &str = "it shares no topic with the declaration, so it may be another service's, \
+                       which needs a destination name of its own";
 const EXPIRED: &str = "relays with the declared settings were still running after 10 minutes";
 const CONTESTED: &str = "as many relays want other settings";
-const UNREACHABLE: &str = "the broker that it would move to has failed its check";
+const UNREACHABLE: &str =
+    "the broker that it would move to has failed its check, and must pass it first";
 const DENIED: &str = "its login may not declare destinations";
 
 /// What one relay still wants of one store. The default is a relay that has just started.

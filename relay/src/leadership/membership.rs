@@ -309,9 +309,8 @@ impl Membership {
                     });
                 let text = format!(
                     "the settings of relay {instance} for destination {name:?} ({change}) do not \
-                     apply, because {obstacle}. Hint: if they are wrong, correct them. Give each \
-                     service's destination a name of its own. If they are right, run `outbox \
-                     destination apply {name} --relay {instance}`"
+                     apply, because {obstacle}. Hint: if they are wrong, correct them. To \
+                     apply them anyway, run `outbox destination apply {name} --relay {instance}`"
                 );
                 stuck.insert(name.clone(), text);
             }

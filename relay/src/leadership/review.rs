@@ -178,7 +178,7 @@ fn log(amendment: &Amendment) {
             );
         }
         if !terms.shape.has_target_of(&old.shape) {
-            tracing::warn!(
+            tracing::info!(
                 target: logger::DECLARE,
                 destination,
                 from = before.destination.broker,
