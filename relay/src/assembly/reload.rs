@@ -50,6 +50,12 @@ impl Reloader {
         }
         declared
     }
+
+    /// Returns whether the relay's settings keep it from leading `destination`.
+    #[doc(hidden)]
+    pub fn stands_by(&self, destination: &str) -> bool {
+        !self.0.membership.may_lead(destination)
+    }
 }
 
 impl fmt::Debug for Reloader {

@@ -40,8 +40,10 @@ pub fn destinations(settings: &Settings) -> Vec<Destination> {
     all.map(|d| d.destination.clone()).collect()
 }
 
-pub fn log_destinations(settings: &Settings) {
-    for destination in settings.destinations.iter().map(|d| &d.destination) {
+/// The relay has logged those for which it `stands_by`.
+pub fn log_destinations(settings: &Settings, stands_by: impl Fn(&str) -> bool) {
+    let all = settings.destinations.iter().map(|d| &d.destination);
+    for destination in all.filter(|destination| !stands_by(&destination.name)) {
         tracing::info!(
             destination = destination.name,
             broker = destination.broker,

@@ -60,7 +60,7 @@ impl Sources {
         default_destination::warn(settings);
         super::warn_of_impossible_reconciling(settings);
         let brokers = brokers::open_shared(&settings.destinations).await?;
-        log_destinations(settings);
+        log_destinations(settings, |_| false);
         let common = Common::new(settings, brokers);
         let mut many = MultiStoreOptions::default();
         let awake = (settings.store.connections_max.0 - SHORT_CONNECTIONS) / AWAKE_CONNECTIONS;
@@ -115,7 +115,7 @@ impl Sources {
         opened.extend(brokers::open_shared(&to_open).await?);
         let mut settings = old.clone();
         settings.take_destinations(new);
-        log_destinations(&settings);
+        log_destinations(&settings, |_| false);
         self.common = Common::new(&settings, opened);
         Ok(())
     }

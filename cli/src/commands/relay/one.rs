@@ -52,7 +52,7 @@ pub async fn relay(
         relay = relay.with_max_size(size.0);
     }
     let relay = relay.preflight().await?;
-    log_destinations(settings);
+    log_destinations(settings, |name| relay.reloader().stands_by(name));
     Ok(relay)
 }
 
@@ -80,7 +80,7 @@ pub async fn run(
         opened.extend(brokers::open(&to_open).await?);
         let destinations = configuration(new).destinations;
         running.reload(&destinations, opened).await?;
-        log_destinations(new);
+        log_destinations(new, |name| running.stands_by(name));
         Ok(())
     };
     let reloads = async {
