@@ -200,4 +200,6 @@ catch_up = {json.dumps(version.catch_up)}
 
     def assert_exact(self, numbers: Sequence[int]) -> None:
         """`numbers` has every commit once, and each key's in order."""
-        assert self.by_key(numbers) == self.by_key(range(len(self.commits)))
+        found = self.by_key(numbers)
+        for key, wanted in self.by_key(range(len(self.commits))).items():
+            assert found.get(key) == wanted, f"{key} has {found.get(key)} instead of {wanted}"

@@ -1,13 +1,15 @@
 """The rules for relays that differ (docs/reference/configuration.md), with real processes."""
 
 import signal
+import threading
 from dataclasses import replace
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from itertools import groupby
 
 import pytest
 
 from service import PATIENCE, Version
-from support import reserved_port, wait
+from support import pause, reserved_port, wait
 
 OLD = Version()
 NEW = Version("inbox:second", ("orders", "refunds"))
@@ -179,6 +181,66 @@ def test_last_relay_delivers_before_it_stops(service):
     relay.child.send_signal(signal.SIGCONT)
     assert relay.child.wait(PATIENCE) == 0
     service.assert_exact(service.queued("first"))
+
+
+def test_last_relay_also_delivers_what_a_slow_target_has_set_aside(service):
+    arrived = []
+
+    class Receiver(BaseHTTPRequestHandler):
+        def do_POST(self):
+            arrived.append(int(self.rfile.read(int(self.headers["content-length"]))))
+            pause(0.05)
+            self.do_HEAD()
+
+        def do_HEAD(self):
+            self.send_response(204)
+            self.end_headers()
+
+    with ThreadingHTTPServer(("127.0.0.1", 0), Receiver) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        url = f"http://127.0.0.1:{server.server_port}/{{topic}}"
+        relay = service.start(Version(url, more="options.allow_private = true"))
+        service.commit("orders")
+        wait("the first message", lambda: arrived, PATIENCE)
+        service.sql("begin")
+        service.commit("orders", 240)
+        service.sql("commit")
+        wait("half of the messages", lambda: len(arrived) >= 140, PATIENCE)
+        relay.child.terminate()
+        assert relay.child.wait(PATIENCE) == 0
+        server.shutdown()
+    service.assert_exact(arrived)
+
+
+def test_apply_removes_a_topic_only_for_a_named_relay(service):
+    service.start(replace(OLD, topics=NEW.topics))
+    service.start(OLD, "restarted")
+    service.await_status("topics refunds removed")
+    assert "--relay restarted" in service.run("destination", "apply", "shop", codes=(7,))
+    service.run("destination", "apply", "shpo", codes=(8,))
+    service.run("destination", "apply", "shop", "--relay", "restarted")
+    service.await_status("topics refunds added")
+
+
+def test_discard_ends_every_report_of_skipped_messages(service):
+    service.start(OLD)
+    service.commit("refunds")
+    service.await_status("matched no destination")
+    service.start(replace(OLD, topics=NEW.topics, catch_up=False))
+    service.await_status("skipped 1 message")
+    service.run("destination", "catch-up", "shop", "--discard")
+    assert "refunds" not in service.status().replace("orders, refunds", "")
+
+
+def test_further_address_of_one_broker_leads_without_a_warning(service):
+    with reserved_port() as port, reserved_port() as other:
+        versions = [replace(OLD, broker=f"log://127.0.0.1:{p}") for p in (port, other)]
+        for version in versions:
+            service.start(version)
+        service.await_status("cannot lead")
+        service.run("destination", "apply", "shop", "--same-broker")
+        status = service.run("status", "--config", service.file(versions[1]), codes=range(10))
+        assert "cannot lead" not in status and "would change" not in status
 
 
 def test_last_relay_logs_what_it_cannot_deliver(service):

@@ -40,10 +40,10 @@ def test_deploy_to_kafka_and_rollback_apply_every_message_once_and_in_order(serv
             outbox.run("topic", "create", topic, "--partitions", "2", "--broker", address)
 
     def consume(version):
-        """Each broker has its own consumer, so no inbox hides a message that took both ways."""
+        """Both share one inbox: what a killed leader had not settled takes both ways."""
         command = [variable("OUTBOX_TEST_SERVICE"), "service", "consumer", store.url]
         name = version.broker.partition(":")[0]
-        command += [version.broker, name, f"{prefix}.*"]
+        command += [version.broker, "billing", f"{prefix}.*"]
         return service.launch(Process(outbox, f"consumer-{name}", command))
 
     def applied():

@@ -96,6 +96,11 @@ const DECISIONS: &[(&str, &str, Option<&str>)] = &[
         None,
     ),
     (
+        "execute catch_up",
+        "select outbox.catch_up('left', 't', 1)",
+        Some("resend left"),
+    ),
+    (
         "execute change_destination",
         "select outbox.change_destination(name, jsonb_set(config, '{broker}', '\"log:x\"'), false)
       from outbox.destination where name = 'd'",
@@ -350,6 +355,7 @@ async fn every_operator_write_that_affects_messages_is_audited() {
             "delete from outbox.progress_0 where destination = 'new';
              delete from outbox.progress_1 where destination = 'new';
              delete from outbox.lease where destination = 'new';
+             update outbox.route set from_seq = 2 where destination = 'left';
              insert into outbox.request (destination, action, seqs) values ('d', 'resend', '{1}');
              insert into outbox.unrouted (topic, count, first, last) values ('u', 1, 9, 9);
              select outbox.inbox_heartbeat('c', '', 'start', 0);
