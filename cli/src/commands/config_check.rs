@@ -150,6 +150,7 @@ pub async fn run(args: &ConfigCheck, settings: &Settings, output: Output) -> Res
             .map(|d| {
                 let mut shown = serde_json::to_value(&d.destination).unwrap_or_default();
                 shown["exactly_once"] = d.exactly_once.into();
+                shown["catch_up"] = d.catch_up.into();
                 shown["rate"] = d.rate.map(|rate| rate.to_string()).into();
                 shown["retry"]["max_hold"] = serde_json::json!(d.max_hold);
                 shown["rename"] = serde_json::json!(d.rename());
@@ -361,7 +362,7 @@ fn other_settings(destination: &Value) -> String {
     let default = serde_json::to_value(DestinationSettings::default().destination);
     let default = default.unwrap_or_default();
     let mut changed = Vec::new();
-    for key in ["start", "paused", "exactly_once", "rate"] {
+    for key in ["start", "paused", "exactly_once", "catch_up", "rate"] {
         if destination[key] != default[key] && destination[key] != false {
             changed.push(format!("{key}={}", as_written(&destination[key])));
         }
