@@ -5898,10 +5898,10 @@ end$$
 insert ignore into outbox_migrations values (6, 'changes', true,
     '525c2bf8405c7c3bc51e7e78bc38cb0229e7e8695630fed8db0472fdffcbe76c559361e3ec7dc3701a65206bbe585c3b',
     utc_timestamp(6))$$
-call outbox_add('outbox_relay', 'config', 'config mediumblob')$$
+call outbox_add('outbox_relay', 'config', 'config mediumblob invisible')$$
 call outbox_add('outbox_visit', 'config', 'config mediumblob invisible')$$
 insert ignore into outbox_migrations values (7, 'changes', true,
-    '3244478946787811670f152a8831253a403dc43864f8e2fdc1f481c0e69419356ff454b5f8ddc61e126ca14eed8b42a6',
+    '617509dc70ff0ef78002ec4ff727d2bc58b36f7f9c6a9274f8288efe6babc98e05a43cc68878a73ffcec30cdf0aa9150',
     utc_timestamp(6))$$
 commit$$
 set character_set_client = @outbox_client, character_set_results = @outbox_results,
