@@ -88,7 +88,7 @@ pub(crate) fn failed(context: &str, source: sqlx::Error) -> StoreError {
             "check the user, its password, and the hosts that it may connect from"
         }
         Some(1820 | 1862) => "set a new password for this login",
-        Some(1049) => return refused(problem, &format!("{NO_DATABASE_HINT} in the URL")),
+        Some(1049) => return refused(problem, format!("{NO_DATABASE_HINT} in the URL")),
         Some(1153) => "set max_allowed_packet to at least 16M on the server",
         Some(NO_DEFINER) => {
             "procedures and triggers run as the account that created them. Create that account \

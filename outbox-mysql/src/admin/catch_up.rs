@@ -12,6 +12,9 @@ use crate::schema::routes::{self, Routes};
 use crate::schema::runs::{self, SEQ};
 use crate::sql::{Sql, sql};
 
+/// A message's seq, topic and key, and when it is due.
+type Skipped = (Seq, String, Option<String>, Option<DateTime<Utc>>);
+
 /// Implements [`Fleet::uncovered`](outbox_core::fleet::Fleet::uncovered).
 pub(super) async fn find(
     db: &mut Db,
@@ -90,7 +93,7 @@ async fn record(db: &mut Db, destination: &Destination, seqs: &[Seq]) -> Result<
         SEQ,
         messages = runs::among(seqs)
     );
-    let messages: Vec<(Seq, String, Option<String>, Option<DateTime<Utc>>)> = db.all(query).await?;
+    let messages: Vec<Skipped> = db.all(query).await?;
     let rows = messages.into_iter().map(|(seq, topic, key, due)| {
         let state = match destination.order == Order::Key && key.is_some() && due.is_none() {
             true => sql!("'parked', null"),
