@@ -85,7 +85,7 @@ def main() -> None:
     print("| measure | ours | baseline | ratio |\n|---|---|---|---|")
     for name, sides in runs.items():
         medians = [median(side) for side in sides]
-        ratios = [medians[0] / baseline for baseline in medians[1:]]
+        ratios = [medians[0] / baseline for baseline in medians[1:] if baseline]
         print(f"| {name} | {' | '.join(f'{value:,.2f}' for value in medians + ratios)} |")
     print(json.dumps({"bench": "sidecar", "runs": runs}))
 

@@ -29,10 +29,11 @@ def idle(scene: Scene) -> Figures:
     for relay in relays:
         relay.check()
         relay.process.terminate()
-    return {
-        "connections of 20 idle relays": connections,
-        "a standby's transactions a second": (together - alone) / (RELAYS - 1),
-    }
+    figures = {"connections of 20 idle relays": connections}
+    # Relays with many stores divide them, so none stands by.
+    if len(scene.databases) == 1:
+        figures["a standby's transactions a second"] = (together - alone) / (RELAYS - 1)
+    return figures
 
 
 def watch(scene: Scene) -> tuple[float, float]:
