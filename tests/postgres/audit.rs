@@ -311,7 +311,7 @@ const DECISIONS: &[(&str, &str, Option<&str>)] = &[
 ];
 
 /// Calls that only read. Their functions are volatile to take a new snapshot for each statement.
-const READS: [&str; 12] = [
+const READS: [&str; 13] = [
     "captures()",
     "default_rows()",
     "heartbeats()",
@@ -323,6 +323,7 @@ const READS: [&str; 12] = [
     "led_by('d')",
     "missing_partitions()",
     "payload_limit()",
+    "relay_configs()",
     "seq_at(now())",
 ];
 
