@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use chrono::{DateTime, Utc};
 use uuid::Uuid;
 
+use crate::consumer_reports::{LetterRow, ProgressRow, RunRow};
 use crate::{
     AppendRecord, ConsumerFailures, ConsumerHealth, ConsumerMessage, ConsumerOverview,
     ConsumerQueue, ConsumerStatus, DeadLetter, DeadLetterContent, DeadLetterFilter, Erased,
@@ -211,6 +212,40 @@ pub trait InboxAdmin: Send + Sync {
     /// by name. It counts up to a bound for each.
     async fn overview(&self) -> Result<Vec<ConsumerOverview>, InboxAdminError> {
         Ok(Vec::new())
+    }
+
+    /// Returns the runs of `consumer` that are still recorded, oldest first. An inbox that records
+    /// none, or a login that may not read them, returns none.
+    #[doc(hidden)]
+    async fn runs(&self, consumer: &str) -> Result<Vec<RunRow>, InboxAdminError> {
+        let _ = consumer;
+        Ok(Vec::new())
+    }
+
+    /// Returns the last progress that each instance of `consumer` has reported, or none as
+    /// [`Self::runs`] does.
+    #[doc(hidden)]
+    async fn progress(&self, consumer: &str) -> Result<Vec<ProgressRow>, InboxAdminError> {
+        let _ = consumer;
+        Ok(Vec::new())
+    }
+
+    /// Like [`Self::dead_letters`], for a login that may not read their errors.
+    #[doc(hidden)]
+    async fn letter_ids(
+        &self,
+        consumer: &str,
+        after: i64,
+        limit: u32,
+    ) -> Result<Vec<LetterRow>, InboxAdminError> {
+        let filter = DeadLetterFilter {
+            consumer: Some(consumer.to_owned()),
+            applied_since: false,
+            after,
+            limit,
+        };
+        let letters = self.dead_letters(&filter).await?.into_iter();
+        Ok(letters.map(|l| (l.id, l.message_id, l.dead_at)).collect())
     }
 
     /// Returns the messages of `consumer` that `query` selects, without their payloads. The default

@@ -31,6 +31,8 @@ pub mod capture;
 #[doc(hidden)]
 pub mod census;
 #[doc(hidden)]
+pub mod consumer_reports;
+#[doc(hidden)]
 pub mod fleet;
 #[doc(hidden)]
 pub mod inbox_rows;

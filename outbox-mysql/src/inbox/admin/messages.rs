@@ -1,5 +1,6 @@
 //! Reads what consumers are doing, and the states of their messages.
 
+use outbox_core::consumer_reports::{self, ProgressRow};
 use outbox_core::inbox_rows::{self, ConsumerRow, RunRow};
 use outbox_core::{
     ConsumerMessage, ConsumerOverview, InboxAdminError, InboxQuery, MessageState, Sighting,
@@ -44,6 +45,37 @@ impl<P: Connections> MySqlInbox<P> {
         let consumers = self.read_consumers().await?;
         let processes = if_usable(self.map(PROCESSES, Columns::read).await)?;
         inbox_rows::overview(self, consumers, processes.unwrap_or_default()).await
+    }
+
+    pub(super) async fn read_runs(
+        &self,
+        consumer: &str,
+    ) -> Result<Vec<consumer_reports::RunRow>, InboxAdminError> {
+        let query = sql!(
+            "select * from ( \
+                 select instance, timestampdiff(microsecond, started_at, utc_timestamp(6)) / 1e6 as age, \
+                        timestampdiff(microsecond, seen_at, utc_timestamp(6)) / 1e6 as silence, \
+                        not stopped and crashed_at is null and silent_at > utc_timestamp(6) as runs, \
+                        stopped, report \
+                   from outbox_inbox_run where consumer = {consumer} \
+                  order by seen_at desc limit 1000) latest \
+              order by age desc",
+            consumer
+        );
+        Ok(if_usable(self.map(query, Columns::read).await)?.unwrap_or_default())
+    }
+
+    pub(super) async fn read_progress(
+        &self,
+        consumer: &str,
+    ) -> Result<Vec<ProgressRow>, InboxAdminError> {
+        let query = sql!(
+            "select instance, timestampdiff(microsecond, reported_at, utc_timestamp(6)) / 1e6, \
+                    waits_since, waiting \
+               from outbox_inbox_consumer where consumer = {consumer}",
+            consumer
+        );
+        Ok(if_usable(self.map(query, Columns::read).await)?.unwrap_or_default())
     }
 
     async fn read_consumers(&self) -> Result<Option<Vec<ConsumerRow>>, InboxAdminError> {

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use chrono::{DateTime, Utc};
+use outbox_core::consumer_reports::{ProgressRow, RunRow};
 use outbox_core::inbox_rows::QueueCache;
 use outbox_core::{
     AppendRecord, ConsumerFailures, ConsumerHealth, ConsumerMessage, ConsumerOverview,
@@ -169,6 +170,14 @@ impl<P: Connections> InboxAdmin for MySqlInbox<P> {
 
     async fn blockers(&self) -> Vec<outbox_core::Blocker> {
         self.pool.blockers().await
+    }
+
+    async fn runs(&self, consumer: &str) -> Result<Vec<RunRow>, InboxAdminError> {
+        self.read_runs(consumer).await
+    }
+
+    async fn progress(&self, consumer: &str) -> Result<Vec<ProgressRow>, InboxAdminError> {
+        self.read_progress(consumer).await
     }
 
     async fn overview(&self) -> Result<Vec<ConsumerOverview>, InboxAdminError> {

@@ -1,11 +1,12 @@
 //! What consumers have applied, as a reconciliation reads it.
 
 use chrono::{DateTime, Utc};
+use outbox_core::consumer_reports::LetterRow;
 use outbox_core::{InboxError, Sighting};
 use outbox_migrations::in_schema;
 use sqlx::postgres::{PgArguments, PgRow, Postgres};
 use sqlx::query::Query;
-use sqlx::{AssertSqlSafe, Row};
+use sqlx::{AssertSqlSafe, FromRow, Row};
 use uuid::Uuid;
 
 use crate::inbox::{PostgresInbox, failed};
@@ -39,6 +40,13 @@ const APPLIED: &str = "select message_id, accepted_at from {schema}.inbox
 
 const AMONG: &str = "select message_id, accepted_at from {schema}.inbox
       where consumer = $1 and message_id = any ($2)";
+
+/// Every role that reconciles may read these columns.
+const LETTERS: &str = "select d.id, d.message_id, d.dead_at from {schema}.inbox_dead d
+      where d.consumer = $1 and d.id > $2
+        and not exists (select from {schema}.inbox i
+                         where (i.consumer, i.message_id) = (d.consumer, d.message_id))
+      order by d.id limit $3";
 
 /// The tables on which the role needs `select`.
 const TABLES: [&str; 3] = ["inbox", "inbox_dead", "inbox_pruned"];
@@ -116,6 +124,18 @@ impl PostgresInbox {
         let rows = self.admin_rows(among.bind(ids.to_vec())).await?;
         let applied = rows.iter().map(sighting);
         applied.collect::<sqlx::Result<_>>().map_err(failed)
+    }
+
+    pub(super) async fn read_letter_ids(
+        &self,
+        consumer: &str,
+        after: i64,
+        limit: u32,
+    ) -> Result<Vec<LetterRow>, InboxError> {
+        let letters = self.statement(LETTERS).bind(consumer.to_owned());
+        let rows = self.admin_rows(letters.bind(after).bind(i64::from(limit)));
+        let letters = rows.await?.into_iter().map(|row| FromRow::from_row(&row));
+        letters.collect::<sqlx::Result<_>>().map_err(failed)
     }
 
     fn statement(&self, sql: &str) -> Query<'static, Postgres, PgArguments> {

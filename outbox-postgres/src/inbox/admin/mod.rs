@@ -6,11 +6,13 @@ mod erase;
 mod messages;
 mod queue;
 mod repair;
+mod reports;
 
 use std::time::Duration;
 
 use async_trait::async_trait;
 use chrono::{DateTime, Utc};
+use outbox_core::consumer_reports::{LetterRow, ProgressRow, RunRow};
 use outbox_core::inbox_rows::QueueCache;
 use outbox_core::{
     AppendRecord, ConsumerFailures, ConsumerHealth, ConsumerMessage, ConsumerOverview,
@@ -87,6 +89,24 @@ impl InboxAdmin for PostgresInbox {
 
     async fn overview(&self) -> Result<Vec<ConsumerOverview>, InboxAdminError> {
         self.read_overview().await
+    }
+
+    async fn runs(&self, consumer: &str) -> Result<Vec<RunRow>, InboxAdminError> {
+        self.read_runs(consumer).await.map_err(classify)
+    }
+
+    async fn progress(&self, consumer: &str) -> Result<Vec<ProgressRow>, InboxAdminError> {
+        self.read_progress(consumer).await.map_err(classify)
+    }
+
+    async fn letter_ids(
+        &self,
+        consumer: &str,
+        after: i64,
+        limit: u32,
+    ) -> Result<Vec<LetterRow>, InboxAdminError> {
+        let letters = self.read_letter_ids(consumer, after, limit);
+        letters.await.map_err(classify)
     }
 
     async fn messages(

@@ -1,12 +1,14 @@
 //! Reads what consumers are doing. This inbox has no queue, so a message is either dead or done.
 
 use chrono::DateTime;
+use outbox_core::consumer_reports::{ProgressRow, RunRow};
 use outbox_core::inbox_rows::{ConsumerRow, ProcessRow};
 use outbox_core::{ConsumerMessage, InboxError, InboxQuery, MessageState};
 use sqlx::sqlite::SqliteRow;
 use sqlx::{AssertSqlSafe, Row};
 use uuid::Uuid;
 
+use crate::error::is_missing_table;
 use crate::inbox::{SqliteInbox, failed, now};
 
 const CONSUMERS: &str = "with recursive lettered (name) as (
@@ -24,6 +26,12 @@ const CONSUMERS: &str = "with recursive lettered (name) as (
 
 const PROCESSES: &str = "select consumer, instance, reported_at, applied_per_second
        from outbox_inbox_consumer where reported_at > ?1 - 30000 order by 1, 2 limit 10000";
+
+const PROGRESS: &str = "select instance, (?2 - reported_at) / 1000.0, waits_since, waiting
+       from outbox_inbox_consumer where consumer = ?1 order by reported_at";
+
+/// A process counts as running for as long as in [`PROCESSES`].
+const RUNNING_SECONDS: f64 = 30.0;
 
 const DEAD: &str = r#"select message_id, id, topic, key, attempts, error, dead_at,
             iif(json_valid(headers), cast(json_extract(headers, '$.ce_type') as text), null),
@@ -47,6 +55,32 @@ impl SqliteInbox {
         };
         let rows = rows.await.map_err(failed)?;
         Ok(rows.into_iter().map(process).collect())
+    }
+
+    /// This inbox records no runs, so each report stands for one.
+    pub(super) async fn read_runs(&self, consumer: &str) -> Result<Vec<RunRow>, InboxError> {
+        let run = |(instance, age, ..): ProgressRow| {
+            (instance, age, age, age < RUNNING_SECONDS, true, None)
+        };
+        Ok(Vec::from_iter(
+            self.read_progress(consumer).await?.into_iter().map(run),
+        ))
+    }
+
+    pub(super) async fn read_progress(
+        &self,
+        consumer: &str,
+    ) -> Result<Vec<ProgressRow>, InboxError> {
+        let rows = sqlx::query_as(PROGRESS).bind(consumer).bind(now());
+        let rows = match rows.fetch_all(self.pool()).await {
+            Err(sqlx::Error::Database(error)) if is_missing_table(error.message()) => Vec::new(),
+            rows => rows.map_err(failed)?,
+        };
+        let progress = |(instance, age, since, waiting): (_, _, Option<i64>, _)| {
+            let since = since.and_then(DateTime::from_timestamp_millis);
+            (instance, age, since, waiting)
+        };
+        Ok(rows.into_iter().map(progress).collect())
     }
 
     pub(super) async fn read_messages(

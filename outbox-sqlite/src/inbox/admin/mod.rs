@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use chrono::{DateTime, Utc};
+use outbox_core::consumer_reports::{ProgressRow, RunRow};
 use outbox_core::{
     ConsumerMessage, ConsumerOverview, ConsumerStatus, DeadLetter, DeadLetterContent,
     DeadLetterFilter, Erasure, InboxAdmin, InboxAdminError, InboxError, InboxQuery, InboxSelection,
@@ -48,6 +49,14 @@ impl InboxAdmin for SqliteInbox {
 
     async fn remove_dead_letter(&self, id: i64) -> Result<bool, InboxAdminError> {
         Self::remove_dead_letter(self, id).await.map_err(classify)
+    }
+
+    async fn runs(&self, consumer: &str) -> Result<Vec<RunRow>, InboxAdminError> {
+        self.read_runs(consumer).await.map_err(classify)
+    }
+
+    async fn progress(&self, consumer: &str) -> Result<Vec<ProgressRow>, InboxAdminError> {
+        self.read_progress(consumer).await.map_err(classify)
     }
 
     async fn overview(&self) -> Result<Vec<ConsumerOverview>, InboxAdminError> {
