@@ -19,7 +19,8 @@ begin
         select 'outbox_' || r as role, o.privilege, n as object
           from (values
               ('{operator,reader,relay}', 'select on', '{inbox_consumer,inbox_final,inbox_process,inbox_run}'),
-              ('{operator,reader}', 'select on', '{inbox,inbox_pruned}'),
+              ('{operator,reader,relay}', 'select on', '{inbox,inbox_pruned}'),
+              ('{operator,reader,relay}', 'select (id, consumer, message_id, dead_at) on', '{inbox_dead}'),
               ('{operator,reader,relay}',
                'select (consumer, message_id, created_at, attempts, blocked, due_at) on', '{inbox_deferred}'),
               ('{operator,reader,relay}', 'execute on function',

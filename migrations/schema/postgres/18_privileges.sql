@@ -247,6 +247,11 @@ begin
         'select on {schema_in_text}.removed',
         'execute on function {schema_in_text}.relay_configs()']) g;
     perform {schema}.grant_if('outbox_operator', 'execute on function {schema_in_text}.catch_up(text, text, bigint)');
+    -- A reconciliation reads which ids a consumer has applied or dead-lettered.
+    perform {schema}.grant_if(r, g)
+       from unnest(array['outbox_operator', 'outbox_reader', 'outbox_relay']) r, unnest(array[
+        'select on {schema_in_text}.inbox, {schema_in_text}.inbox_pruned',
+        'select (id, consumer, message_id, dead_at) on {schema_in_text}.inbox_dead']) g;
     perform {schema}.give_rights();
 end
 $$;

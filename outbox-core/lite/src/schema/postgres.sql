@@ -202,7 +202,7 @@ begin
            '28:757d907ed052748ed1638f78f0ffa6e2f4c5eb462317026a926a3ddd651a71e4acdbd3b52d667fcf10f5fc9e7a0043ed',
            '29:91b6d49250da17e98b1b4b291bec02661d28c18165eb0fe064ad87648369a22cd20212d46d321a4380785c583e692218',
            '30:65035a327b9c0f1ea8f6626e4eb5ac75e32401e899423a2f83162cc06eb99c6e619c26440d56d51942d48ce0c121bb65',
-           '31:f5663618f271661e664eca1e5279baf4cde0db701ed9d2e002f622d5d0c511c515fa9ed05281f5ad05ed926bdda117c9',
+           '31:4e4254d520e10babc0f8859b2ecadd274280e7be15ec476cd493f96865fb305978833eb94c6b8ea376ec2db12f1da752',
            '2:304b7fd947b8691b0b26c401efc64c312682f9e9410c874c4d8a6dedb78283b481302cf34bc0d5ef9569378bdd725b6c',
            '3:afe80b9c577ca0945de79d79eaf53ca65dc11fce6de9b2325b75c8d2b5e6784400cc19d314ae6763e927ff79fb8a5064',
            '4:83953d7fbe5d9635f74d9e35f033b57458e72bb18ffc2074a234be483219b6ebb94b375363fa1885296e70111ff67571',
@@ -9614,6 +9614,11 @@ begin
         'select on "outbox".removed',
         'execute on function "outbox".relay_configs()']) g;
     perform "outbox".grant_if('outbox_operator', 'execute on function "outbox".catch_up(text, text, bigint)');
+    -- A reconciliation reads which ids a consumer has applied or dead-lettered.
+    perform "outbox".grant_if(r, g)
+       from unnest(array['outbox_operator', 'outbox_reader', 'outbox_relay']) r, unnest(array[
+        'select on "outbox".inbox, "outbox".inbox_pruned',
+        'select (id, consumer, message_id, dead_at) on "outbox".inbox_dead']) g;
     perform "outbox".give_rights();
 end
 $$;
@@ -9711,7 +9716,7 @@ insert into "outbox"._additive_migrations (version, description, success, checks
 values (30, 'changes', true, decode('65035a327b9c0f1ea8f6626e4eb5ac75e32401e899423a2f83162cc06eb99c6e619c26440d56d51942d48ce0c121bb65', 'hex'), 0);
 
 insert into "outbox"._additive_migrations (version, description, success, checksum, execution_time)
-values (31, 'changes', true, decode('f5663618f271661e664eca1e5279baf4cde0db701ed9d2e002f622d5d0c511c515fa9ed05281f5ad05ed926bdda117c9', 'hex'), 0);
+values (31, 'changes', true, decode('4e4254d520e10babc0f8859b2ecadd274280e7be15ec476cd493f96865fb305978833eb94c6b8ea376ec2db12f1da752', 'hex'), 0);
 $outbox_step$),
 (1, $outbox_step$
 -- The outbox is a log; destinations are cursors over it; exceptions are rows.
@@ -24703,12 +24708,16 @@ begin
         'select on "outbox".removed',
         'execute on function "outbox".relay_configs()']) g;
     perform "outbox".grant_if('outbox_operator', 'execute on function "outbox".catch_up(text, text, bigint)');
+    perform "outbox".grant_if(r, g)
+       from unnest(array['outbox_operator', 'outbox_reader', 'outbox_relay']) r, unnest(array[
+        'select on "outbox".inbox, "outbox".inbox_pruned',
+        'select (id, consumer, message_id, dead_at) on "outbox".inbox_dead']) g;
     perform "outbox".own_all();
 end
 $$;
 
 insert into "outbox"._additive_migrations (version, description, success, checksum, execution_time)
-values (31, 'changes', true, decode('f5663618f271661e664eca1e5279baf4cde0db701ed9d2e002f622d5d0c511c515fa9ed05281f5ad05ed926bdda117c9', 'hex'), 0);
+values (31, 'changes', true, decode('4e4254d520e10babc0f8859b2ecadd274280e7be15ec476cd493f96865fb305978833eb94c6b8ea376ec2db12f1da752', 'hex'), 0);
 $outbox_step$)
     ) s(version, statements)
      where case installed when 0 then s.version = 0 else s.version > installed end order by s.version
