@@ -97,6 +97,7 @@ def test_report_has_running_handlers_and_the_totals_of_each_type(
     consumer.until(lambda: report(db)["running"] == 1, "one handler is left")
     seen, total = report(db), totals("paid")
     assert seen["source"] == type(broker).__name__.lower()
+    assert seen.get("start") == ("beginning" if seen["source"] == "kafka" else None)
     has_pattern = runtime.startswith("rust") and seen["source"] != "kafka"
     assert (seen["topics"], seen["workers"]) == (["*" if has_pattern else broker.source], 4)
     assert [(one["id"], one["type"]) for one in seen["oldest"]] == [(str(stuck.id), ODD_TYPE)]

@@ -22,6 +22,8 @@ type activity struct {
 	topics []string
 
 	mu sync.Mutex
+	// from is where a new consumer starts, once its session has said so.
+	from string
 	// running has each handler by its first job.
 	running  map[*job]runningHandler
 	types    map[typeKey]typeTotals
@@ -38,6 +40,12 @@ type typeKey struct{ topic, name string }
 type typeTotals struct {
 	applied, failed int64
 	total, longest  time.Duration
+}
+
+func (a *activity) startsAt(from string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.from = from
 }
 
 // start notes a running handler. end divides its time among the jobs.
@@ -97,7 +105,7 @@ func (a *activity) report(workers int) *store.Report {
 	})
 	return &store.Report{
 		Source: a.source, Topics: a.topics, Workers: workers, Sequence: a.response.Sequence, Types: types,
-		Running: len(running), Oldest: running[:min(len(running), maxReportedOldest)],
+		Start: a.from, Running: len(running), Oldest: running[:min(len(running), maxReportedOldest)],
 	}
 }
 

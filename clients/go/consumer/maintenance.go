@@ -28,6 +28,7 @@ func (s *state) reportStart() error {
 
 func (s *state) report(session source.Session) {
 	reported := time.Now()
+	var unreadableSince time.Time
 	for s.reportNow.wait(s.running, s.heartbeatInterval()) && s.awaitDatabase() {
 		event := "alive"
 		var backlog *store.Backlog
@@ -35,6 +36,15 @@ func (s *state) report(session source.Session) {
 			oldest, progressed := s.scheduler.progress()
 			if progressed || s.activity.isPaused() {
 				event = "progress"
+			}
+			// Without its broker it has no message in memory, and must not look as if it had caught up.
+			if !s.Health.brokerDown.Load() {
+				unreadableSince = time.Time{}
+			} else if unreadableSince.IsZero() {
+				unreadableSince = time.Now()
+			}
+			if oldest.IsZero() {
+				oldest = unreadableSince
 			}
 			if time.Since(reported) >= s.ReportInterval {
 				reported = time.Now()

@@ -92,6 +92,7 @@ func (s *state) consume(from *Source) {
 		Consumer: s.Name, IDHeader: s.IDHeader, Logger: s.Logger, MaxPending: s.MaxPending,
 		Workers: s.Workers, Starved: s.scheduler.isStarved,
 		Submit: s.submit, Check: s.check, Connected: s.Health.setConnected, Lost: s.reportLoss,
+		StartsAt: s.activity.startsAt,
 	})
 	if err != nil {
 		s.fail(err)

@@ -71,7 +71,21 @@ func open(settings source.Settings, opts []kgo.Opt) (source.Session, error) {
 		return nil, fmt.Errorf("commitsend: invalid Kafka client options: %w", err)
 	}
 	s.pauser = s.client
+	if settings.StartsAt != nil {
+		settings.StartsAt(startOf(s.client))
+	}
 	return s, nil
+}
+
+// startOf returns where a group without offsets starts, or "" if that is neither end of the topic.
+func startOf(client *kgo.Client) string {
+	switch client.OptValue(kgo.ConsumeStartOffset) {
+	case kgo.NewOffset().AtStart():
+		return "beginning"
+	case kgo.NewOffset().AtEnd():
+		return "now"
+	}
+	return ""
 }
 
 func (s *session) Fetch(ctx context.Context) {

@@ -132,6 +132,7 @@ impl Activity {
             let report = ascii(&json!({
                 "source": self.source, "topics": topics, "workers": self.workers,
                 "running": state.running.len(), "oldest": oldest,
+                "start": (self.source == "kafka").then_some("beginning"),
                 "sequence": state.response.sequence, "types": types,
             }));
             match types.len() {

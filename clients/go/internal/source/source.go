@@ -65,6 +65,8 @@ type Settings struct {
 	Connected func(bool)
 	// Lost reports offsets that the broker deleted unread.
 	Lost func(offsets int64)
+	// StartsAt reports where a new consumer starts: "beginning" or "now". It may be nil.
+	StartsAt func(string)
 }
 
 // Session is one consumer's use of a broker.

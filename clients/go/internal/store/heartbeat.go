@@ -32,6 +32,7 @@ type Backlog struct {
 type Report struct {
 	Source   string           `json:"source"`
 	Topics   []string         `json:"topics"`
+	Start    string           `json:"start,omitempty"`
 	Workers  int              `json:"workers"`
 	Running  int              `json:"running"`
 	Oldest   []RunningMessage `json:"oldest"`

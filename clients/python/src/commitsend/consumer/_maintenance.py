@@ -3,6 +3,7 @@
 import math
 import threading
 import time
+from datetime import UTC, datetime
 
 from .._envelope import to_text
 from .._errors import is_setup_error, sqlstate
@@ -48,6 +49,7 @@ class Maintenance:
         self._prune_at = math.inf if settings.inbox_retention is None else 0.0
         self._reported_progress = 0
         self._reported_lost = 0
+        self._unreadable_since: datetime | None = None
 
     def may_subscribe(self) -> bool:
         """Returns True once for each check of the database that passes, and asks for that check."""
@@ -194,7 +196,12 @@ class Maintenance:
             await self._heartbeat(session, "alive")
             return
         progress, oldest = self._scheduler.progress, self._scheduler.oldest()
-        since = oldest and oldest.isoformat()
+        # Without its broker it has no message in memory, and must not look as if it had caught up.
+        self._unreadable_since = (
+            None if state.broker_available else self._unreadable_since or datetime.now(UTC)
+        )
+        waits_since = oldest or self._unreadable_since
+        since = waits_since and waits_since.isoformat()
         report = call("report_consumer", settings.consumer, since, state.waiting, settings.instance)
         moves = oldest is None or progress > self._reported_progress
         if await self._heartbeat(session, "progress" if moves else "alive", report):

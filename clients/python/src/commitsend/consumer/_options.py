@@ -145,6 +145,7 @@ class Options:
             instance=_name("instance", instance),
             source_kind=_source_kind(self._subscription),
             topics=tuple(str(topic) for topic in topics if topic),
+            start=_start(self._subscription),
             handler=batch_handler or _for_one(handler),
             on_dead_letter=on_dead_letter,
             transactional=transactional,
@@ -187,6 +188,15 @@ class Options:
 
 def _for_one(handler: Any) -> Callable[[list[ReceivedMessage], Any], object]:
     return lambda messages, tx: handler(messages[0], tx)
+
+
+def _start(subscription: Subscription | None) -> str | None:
+    if subscription is None or _source_kind(subscription) != "kafka":
+        return None
+    policy = str(subscription.client_config.get("auto.offset.reset", "earliest")).lower()
+    if policy in ("earliest", "smallest", "beginning"):
+        return "beginning"
+    return "now" if policy in ("latest", "largest", "end") else None
 
 
 def _source_kind(subscription: Subscription | None) -> str:

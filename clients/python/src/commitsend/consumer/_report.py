@@ -72,6 +72,7 @@ class Report:
         fields = {
             "source": self._settings.source_kind,
             "topics": topics,
+            "start": self._settings.start,
             "workers": self._settings.workers,
             "running": running,
             "oldest": oldest,

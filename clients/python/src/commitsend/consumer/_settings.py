@@ -21,6 +21,8 @@ class Settings:
     # "inbox", "kafka" or "rabbitmq".
     source_kind: str
     topics: tuple[str, ...]
+    # Where a new consumer of Kafka starts: "beginning" or "now". None if it is neither.
+    start: str | None
     handler: Callable[[list[ReceivedMessage], Any], object]
     on_dead_letter: Callable[[DeadLetter], object] | None
     transactional: bool

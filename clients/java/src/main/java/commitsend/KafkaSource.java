@@ -5,6 +5,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.HashMap;
 import java.util.List;
+import java.util.Locale;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
@@ -73,6 +74,12 @@ public final class KafkaSource extends Source {
   @Override
   String kind() {
     return "kafka";
+  }
+
+  @Override
+  String start() {
+    return Map.of("earliest", "beginning", "latest", "now")
+        .get(properties.get("auto.offset.reset").toString().trim().toLowerCase(Locale.ROOT));
   }
 
   @Override

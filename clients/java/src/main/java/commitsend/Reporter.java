@@ -26,6 +26,7 @@ final class Reporter {
     report.put("source", state.hasBroker ? source.kind() : "inbox");
     // A partial list would make the database warn about the other topics.
     report.put("topics", Json.writeAscii(topics).length() <= TOPICS_BYTES_MAX ? topics : List.of());
+    report.put("start", state.hasBroker ? source.start() : null);
     report.put("workers", state.settings.workers());
     report.put("running", running.size());
     report.put("oldest", running.stream().limit(OLDEST_MAX).map(Reporter::describe).toList());

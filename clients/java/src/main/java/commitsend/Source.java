@@ -52,6 +52,11 @@ public abstract class Source {
     return "other";
   }
 
+  /** Returns where a new consumer starts: "beginning", "now", or null if it is neither. */
+  String start() {
+    return null;
+  }
+
   /** Returns the configured topics or queue. */
   List<String> names() {
     return topics();
