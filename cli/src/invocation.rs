@@ -9,6 +9,7 @@ use clap::Parser;
 use crate::args::{Cli, Command, Config, Dead, Destination, GroupCommand};
 use crate::config::{DestinationFlags, Overrides, Settings};
 use crate::exit::{Exit, Problem};
+use crate::redact::{redact, shell_word};
 
 /// When the process started.
 pub static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
@@ -22,6 +23,26 @@ pub fn reload_settings() -> Result<Settings, Problem> {
 pub fn overrides() -> Result<Overrides, Problem> {
     let cli = Cli::try_parse().map_err(|e| Problem::new(Exit::Usage, e.to_string()))?;
     Ok(cli.overrides(utf8_variables()))
+}
+
+/// Returns this process's command line for a hint, without the flags `removed` and with `added`.
+/// Passwords are masked.
+pub fn repeated(removed: &[&str], added: &[&str]) -> String {
+    let mut given = std::env::args_os()
+        .skip(1)
+        .map(|word| word.to_string_lossy().into_owned())
+        .peekable();
+    let mut words = vec!["outbox".to_owned()];
+    while let Some(word) = given.next() {
+        let name = word.split('=').next().unwrap_or_default();
+        if !removed.contains(&name) {
+            words.push(shell_word(&redact(&word)));
+        } else if name == word && matches!(name, "--rate" | "--wait") {
+            given.next_if(|value| !value.starts_with('-'));
+        }
+    }
+    words.extend(added.iter().map(|word| (*word).to_owned()));
+    words.join(" ")
 }
 
 /// A variable that is not UTF-8 cannot be one of ours.
@@ -166,7 +187,8 @@ impl Cli {
                 | Command::Lifecycle(_)
                 | Command::Resend(_)
                 | Command::Dead(Dead::Messages(_)) => &["destination", "inbox"],
-                Command::Doctor => &["inbox"],
+                Command::Reconcile(ref asked) if !asked.scheduled => &["inbox", "reconcile"],
+                Command::Doctor | Command::Reconcile(_) => &["inbox"],
                 Command::Erase(_) | Command::Dead(_) => &["destination"],
                 _ => &[],
             },

@@ -12,7 +12,11 @@ use outbox_operations::{Progress, Stage};
 use serde::Serialize;
 
 use crate::exit::{Exit, Problem};
+pub use crate::redact::shell_word;
 pub use outbox_operations::text::{line, thousands};
+
+/// The columns that text for people fits in.
+pub const WIDTH: usize = 80;
 
 /// The output format of a command.
 #[derive(Clone, Copy, Debug)]
@@ -89,6 +93,17 @@ impl Output {
         }
     }
 
+    /// Prints a part of the text to stdout, except with `--json`.
+    ///
+    /// # Errors
+    /// As [`Self::emit`].
+    pub fn text(self, text: &str) -> Result<(), Problem> {
+        match self.json || text.is_empty() {
+            true => Ok(()),
+            false => self.emit(&(), |()| text.to_owned()),
+        }
+    }
+
     /// Prints why the command ended early, to stderr.
     pub fn fail(self, problem: &Problem) {
         if crate::logging::is_json() && !self.json {
@@ -135,6 +150,7 @@ impl Output {
                 Stage::Checking => "checked",
                 Stage::Editing => "edited",
                 Stage::Sending => "sent",
+                Stage::Applying => "applied",
                 Stage::Redriving => "redriven",
                 Stage::ReadingOutbox => "outbox",
                 Stage::ReadingLedger => "arrived",
@@ -190,13 +206,29 @@ impl fmt::Display for Table {
     }
 }
 
-/// Quotes `text` for a shell, if it needs that.
-pub fn shell_word(text: &str) -> String {
-    let is_plain = |c: char| c.is_alphanumeric() || "/._-".contains(c);
-    match text.chars().all(is_plain) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', "'\\''")),
+/// Breaks `text` into lines that fit [`WIDTH`]. The first begins with `label`, and the others are
+/// indented. A command in backticks stays on one line, so that it can be copied.
+pub fn wrapped(label: &str, text: &str) -> String {
+    let (mut words, mut is_quoted) = (Vec::<String>::new(), false);
+    for word in text.split(' ') {
+        match words.last_mut().filter(|_| is_quoted) {
+            Some(last) => last.extend([" ", word]),
+            None => words.push(word.to_owned()),
+        }
+        is_quoted ^= word.matches('`').count() % 2 == 1;
     }
+    let indent = " ".repeat(label.chars().count());
+    let mut lines = vec![label.to_owned()];
+    for (at, word) in words.iter().enumerate() {
+        match lines.last_mut() {
+            Some(last) if at == 0 => last.push_str(word),
+            Some(last) if last.chars().count() + word.chars().count() < WIDTH => {
+                last.extend([" ", word])
+            }
+            _ => lines.push(format!("{indent}{word}")),
+        }
+    }
+    lines.join("\n") + "\n"
 }
 
 #[cfg(test)]

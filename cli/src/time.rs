@@ -136,6 +136,53 @@ pub fn short(seconds: f64) -> String {
     }
 }
 
+impl From<DateTime<Utc>> for Moment {
+    fn from(at: DateTime<Utc>) -> Self {
+        Self::At(Time { at, has_zone: true })
+    }
+}
+
+/// Where a consumer was meant to start: `billing=beginning`, or `billing=TIME`. Without a name, it
+/// applies to every consumer.
+#[derive(Clone, Debug)]
+pub struct ConsumerStart {
+    text: String,
+    consumer: String,
+    at: Moment,
+}
+
+impl ConsumerStart {
+    /// Returns the consumer's name, which is empty for all, and the time.
+    pub fn resolve(&self, now: DateTime<Utc>) -> (String, DateTime<Utc>) {
+        (self.consumer.clone(), self.at.resolve(now))
+    }
+}
+
+impl FromStr for ConsumerStart {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (consumer, start) = text.rsplit_once('=').unwrap_or(("", text));
+        let at = match start {
+            "beginning" => DateTime::UNIX_EPOCH.into(),
+            time => time
+                .parse()
+                .map_err(|error| format!("{error}, or \"beginning\""))?,
+        };
+        Ok(Self {
+            text: text.to_owned(),
+            consumer: consumer.to_owned(),
+            at,
+        })
+    }
+}
+
+impl std::fmt::Display for ConsumerStart {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

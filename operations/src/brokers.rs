@@ -36,4 +36,9 @@ pub enum BrokerError {
     /// The destination is not configured, or its configuration is wrong.
     #[error("{0}")]
     Misconfigured(String),
+    /// [`Brokers::held`] failed so, but only because this kind of broker or this configuration
+    /// cannot show the records. Consumers may then take the broker's place.
+    #[doc(hidden)]
+    #[error(transparent)]
+    Unreadable(Box<BrokerError>),
 }

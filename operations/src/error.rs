@@ -300,7 +300,7 @@ impl Error {
             Self::Inbox(error) | Self::InboxNotErased { source: error, .. } => of_inbox(error),
             Self::Reconcile(error) => of_reconcile(error),
             Self::TrialStopped { cause, .. } => cause.kind(),
-            Self::Broker(BrokerError::Misconfigured(_))
+            Self::Broker(BrokerError::Misconfigured(_) | BrokerError::Unreadable(_))
             | Self::EmptyWindow { .. }
             | Self::EmptySearch { .. }
             | Self::InvalidPatch(_)

@@ -38,6 +38,9 @@ pub enum Stage {
     ReadingLedger,
     /// Waiting for the first message of a trial.
     Trying,
+    /// Waiting for consumers to apply resent messages.
+    #[doc(hidden)]
+    Applying,
 }
 
 impl Stage {

@@ -16,7 +16,8 @@ pub fn thousands(n: u64) -> String {
 }
 
 /// `1 message` or `1,234 messages`.
-pub(crate) fn count(n: u64, noun: &str) -> String {
+#[doc(hidden)]
+pub fn count(n: u64, noun: &str) -> String {
     format!("{} {noun}{}", thousands(n), if n == 1 { "" } else { "s" })
 }
 

@@ -21,6 +21,7 @@ mod migrate;
 mod operate;
 mod payload_limit;
 mod protect;
+mod reconcile;
 mod relay;
 mod remote;
 mod send;
@@ -36,9 +37,10 @@ pub use init::{Destinations, Init};
 pub use lifecycle::{FailureFilter, FailureState, Failures, Lifecycle, Repair, Rerun};
 pub use log::{LogCommand, LogFind, LogTail};
 pub use migrate::Migrate;
-pub use operate::{Audit, Consent, Destination, Everywhere, Reconcile, Resend, Status, Unrouted};
+pub use operate::{Audit, Consent, Destination, Everywhere, Resend, Status, Unrouted};
 pub use payload_limit::PayloadLimit;
 pub use protect::Protect;
+pub use reconcile::Reconcile;
 pub use relay::Relay;
 pub use remote::{
     Group, GroupCommand, GroupDrain, GroupReset, Publisher, PublisherCommand, Remote, Topic,

@@ -6,7 +6,6 @@ use clap::{Args, Subcommand};
 use outbox_core::TopicPattern;
 use uuid::Uuid;
 
-use crate::config::value::Span;
 use crate::time::Moment;
 
 /// `outbox destination`
@@ -188,80 +187,6 @@ pub struct Resend {
     /// Cancel every resend that the relay has not processed yet
     #[arg(long, conflicts_with_all = ["since", "rate", "dry_run"])]
     pub cancel: bool,
-    /// How to go about it
-    #[command(flatten)]
-    pub consent: Consent,
-}
-
-/// `outbox reconcile`
-#[derive(Debug, Args)]
-pub struct Reconcile {
-    /// Destination to reconcile [default: the only one]
-    #[arg(long, short)]
-    pub destination: Option<String>,
-    /// Only topics that match this pattern, such as 'shop.*'
-    #[arg(long, value_name = "PATTERN")]
-    pub topic: Option<TopicPattern>,
-    /// Run the `[[reconcile]]` comparison from the configuration now
-    #[arg(long, conflicts_with_all = ["topic", "since", "until", "broker", "inbox", "ids", "late", "never_pruned"])]
-    pub scheduled: bool,
-    /// Messages created since this time, such as 24h or 2026-01-31T12:00:00Z
-    #[arg(long, value_name = "TIME", default_value = "24h")]
-    pub since: Moment,
-    /// Messages created before this time [default: now]
-    #[arg(long, value_name = "TIME")]
-    pub until: Option<Moment>,
-    /// Compare with the destination's broker; the default without --inbox and --ids
-    #[arg(long)]
-    pub broker: bool,
-    /// Compare with what consumers applied in this inbox (a URL as for --store, which may contain
-    /// {store}, or "own" for the store's database); may be repeated
-    #[arg(long, value_name = "URL")]
-    pub inbox: Vec<String>,
-    /// PostgreSQL schema of the inbox [default: the store's schema]
-    #[arg(long, value_name = "NAME", requires = "inbox")]
-    pub inbox_schema: Option<String>,
-    /// With --inbox: only this consumer; may be repeated [default: all consumers]
-    #[arg(long, value_name = "NAME", requires = "inbox")]
-    pub consumer: Vec<String>,
-    /// Compare with a file of IDs (CSV, JSON or one per line); - for stdin; may be repeated
-    #[arg(long, value_name = "FILE")]
-    pub ids: Vec<PathBuf>,
-    /// With --ids: the column or JSON field that holds the IDs [default: detected]
-    #[arg(
-        long,
-        visible_alias = "id-field",
-        value_name = "NAME",
-        requires = "ids"
-    )]
-    pub id_column: Option<String>,
-    /// With --ids: the column or JSON field that holds the arrival times [default: at]
-    #[arg(long, value_name = "NAME", requires = "ids")]
-    pub time_column: Option<String>,
-    /// Time allowed to apply a message: newer ones count as under way, slower ones as late
-    #[arg(long, value_name = "TIME", default_value = "5m")]
-    pub late: Span,
-    /// Assume that the ledgers were never pruned, so every absent message is missing
-    #[arg(long)]
-    pub never_pruned: bool,
-    /// Also exit with status 1 if a ledger has pruned a message, or a consumer started after it
-    #[arg(long)]
-    pub fail_on_unknown: bool,
-    /// Read the whole broker and inbox, and not only the time range
-    #[arg(long)]
-    pub full_scan: bool,
-    /// Also write the report to this file as a self-contained HTML page
-    #[arg(long, value_name = "FILE")]
-    pub html: Option<PathBuf>,
-    /// Resend the missing messages
-    #[arg(long)]
-    pub resend: bool,
-    /// With --resend: also resend the undecided messages, which a consumer may apply twice
-    #[arg(long, requires = "resend")]
-    pub undecided: bool,
-    /// With --resend: maximum messages per second [default: unlimited; new messages have priority]
-    #[arg(long, requires = "resend", value_name = "MESSAGES", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
-    pub rate: Option<u32>,
     /// How to go about it
     #[command(flatten)]
     pub consent: Consent,

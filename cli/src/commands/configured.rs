@@ -38,12 +38,7 @@ impl Brokers for Settings {
     }
 
     async fn held(&self, name: &str) -> Result<Arc<dyn Source>, BrokerError> {
-        let configured = find(self, name)?;
-        let held = async { endpoint(&configured.address()?)?.held().await };
-        held.await.map_err(|error: ConnectError| {
-            let text = format!("read the broker of destination {name:?}: {error}");
-            classified(Problem::new((&error).into(), text))
-        })
+        held(self, name).await.map_err(|(error, _)| error)
     }
 
     async fn inbox(
@@ -59,6 +54,42 @@ impl Brokers for Settings {
         let inbox = address.open().await.map_err(classified)?;
         Ok(Some((inbox, target.consumer.clone())))
     }
+}
+
+/// Opens the records of a destination's broker. The flag of an error is set if nothing is wrong,
+/// and this broker or this configuration just cannot show them.
+pub(super) async fn held(
+    settings: &Settings,
+    name: &str,
+) -> Result<Arc<dyn Source>, (BrokerError, bool)> {
+    let configured = find(settings, name).map_err(|error| (error, true))?;
+    let held = async { endpoint(&configured.address()?)?.held().await };
+    held.await.map_err(|error: ConnectError| {
+        let has_key = |address: Address| {
+            let mut templates = NAMING_OPTIONS
+                .iter()
+                .filter_map(|name| address.option(name));
+            templates.any(|template| template.contains("{key}"))
+        };
+        let is_inherent = matches!(
+            error,
+            ConnectError::KeepsNothing | ConnectError::PublishesOnly
+        ) || configured.address().is_ok_and(has_key);
+        let text = format!("read the broker of destination {name:?}: {error}");
+        (classified(Problem::new((&error).into(), text)), is_inherent)
+    })
+}
+
+/// Returns whether a destination may give topics other names at its broker.
+pub(super) fn renames_topics(destination: &DestinationSettings) -> bool {
+    destination.address().map_or(true, |address| {
+        maps_names(&address) || address.option("format") == Some("debezium")
+    })
+}
+
+fn maps_names(address: &Address) -> bool {
+    let maps = |option: &&str| address.option(option).is_some_and(|to| to != "{topic}");
+    !address.rename().is_empty() || NAMING_OPTIONS.iter().any(maps)
 }
 
 /// The options with which a destination gives topics other names at its broker.
@@ -92,14 +123,12 @@ pub(super) async fn publisher(
     let address = configured
         .address()
         .map_err(|e| misconfigured(&e.to_string()))?;
-    let maps = |option: &&str| address.option(option).is_some_and(|to| to != "{topic}");
     if configured.inbox.is_some() {
         return Err(misconfigured(
             "it has no broker, and this login cannot add to the queue",
         ));
     }
-    let renames = !address.rename().is_empty() || NAMING_OPTIONS.iter().any(maps);
-    if renames && !keeps_topics(&address) {
+    if maps_names(&address) && !keeps_topics(&address) {
         return Err(misconfigured("it gives topics other names at the broker"));
     }
     brokers::connect(configured).await.map_err(classified)

@@ -7,6 +7,7 @@ use outbox_relay::{Schedule, Zone};
 use serde::{Deserialize, Serialize};
 
 use super::value::{Name, Secret, Span, Text};
+use crate::time::ConsumerStart;
 
 /// One comparison on a schedule: as `outbox reconcile` with the flags of these names.
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -23,7 +24,7 @@ pub struct ReconcileSettings {
     /// How far back the comparison reaches.
     #[serde(default = "day")]
     pub since: Span,
-    /// Compare with the broker. That is the default if no inbox is named.
+    /// Compare with the broker. Without this and `inbox`: the broker and every known consumer.
     #[serde(default)]
     pub broker: bool,
     /// Compare with what the consumers in these inboxes have applied.
@@ -34,13 +35,16 @@ pub struct ReconcileSettings {
     /// Compare only these consumers.
     #[serde(default)]
     pub consumer: Vec<String>,
+    /// Where consumers were meant to start, as `billing=beginning` or with a time.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub start: Vec<Text<ConsumerStart>>,
     /// How long a message may take to be applied.
     #[serde(default = "late")]
     pub late: Span,
     /// Nothing was ever removed from these ledgers.
     #[serde(default)]
     pub never_pruned: bool,
-    /// A pruned message, or one from before a consumer's start, also makes the comparison fail.
+    /// Whatever was not seen also makes the comparison fail.
     #[serde(default)]
     pub fail_on_unknown: bool,
     /// Read the whole broker and inbox.

@@ -1,6 +1,4 @@
-//! Distinguishes the messages from before a consumer's start from holes in what it has applied.
-
-use chrono::{DateTime, TimeDelta, Utc};
+//! The first and the last message that a ledger has. An absent message between them is a hole.
 
 use crate::row::CommittedRow;
 
@@ -8,41 +6,56 @@ use crate::row::CommittedRow;
 /// messages can alternate for this many microseconds.
 const OVERLAP: i64 = 1_000_000;
 
-/// Where a ledger begins among the committed messages.
+/// Where a ledger begins and ends among the committed messages.
 #[derive(Default)]
-pub(crate) struct Start {
-    /// The first message that it has.
+pub(crate) struct Arrivals {
+    /// The first compared message that it has.
     first: Option<CommittedRow>,
-    /// The first and the last absent message that is older than all its entries.
-    absent: Option<(CommittedRow, CommittedRow)>,
-    count: u64,
+    /// When the oldest absent message was created.
+    oldest_absent: Option<i64>,
+    /// The seq of its first message of each topic, by the topic's number.
+    first_of_topic: Vec<Option<i64>>,
+    /// Its last message, and when that arrived.
+    pub last: Option<(CommittedRow, Option<i64>)>,
+    /// The time of its latest arrival.
+    pub latest: Option<i64>,
 }
 
-impl Start {
-    pub fn arrived(&mut self, message: &CommittedRow) {
-        if self.first.is_none_or(|first| message.seq < first.seq) {
+impl Arrivals {
+    /// Takes a message that the ledger has, which may be outside the comparison.
+    pub fn add(&mut self, message: &CommittedRow, arrived_at: Option<i64>, is_compared: bool) {
+        if is_compared && self.first.is_none_or(|first| message.seq < first.seq) {
             self.first = Some(*message);
         }
-    }
-
-    pub fn absent(&mut self, message: &CommittedRow) {
-        let (oldest, newest) = self.absent.get_or_insert((*message, *message));
-        if message.seq < oldest.seq {
-            *oldest = *message;
-        } else if message.seq > newest.seq {
-            *newest = *message;
+        if self.last.is_none_or(|(last, _)| message.seq > last.seq) {
+            self.last = Some((*message, arrived_at));
         }
-        self.count += 1;
+        self.latest = self.latest.max(arrived_at);
+        let topic = message.topic as usize;
+        if self.first_of_topic.len() <= topic {
+            self.first_of_topic.resize(topic + 1, None);
+        }
+        let first = self.first_of_topic[topic].get_or_insert(message.seq);
+        *first = message.seq.min(*first);
     }
 
-    /// Returns the number of absent messages and a time just after them, unless one is a hole.
-    pub fn skipped(&self) -> Option<(u64, DateTime<Utc>)> {
-        let (first, (oldest, newest)) = self.first.zip(self.absent)?;
-        let only_overlaps = oldest.created_at < first.created_at - OVERLAP
-            && newest.created_at < first.created_at + OVERLAP;
-        let after =
-            DateTime::from_timestamp_micros(newest.created_at)? + TimeDelta::milliseconds(1);
-        (newest.seq < first.seq || only_overlaps).then_some((self.count, after))
+    /// Takes a message that the ledger lacks.
+    pub fn add_absent(&mut self, message: &CommittedRow) {
+        let oldest = self.oldest_absent.get_or_insert(message.created_at);
+        *oldest = message.created_at.min(*oldest);
+    }
+
+    /// Returns the seq of the ledger's first message of a topic.
+    pub fn first_of_topic(&self, topic: u32) -> Option<i64> {
+        *self.first_of_topic.get(topic as usize)?
+    }
+
+    /// Returns whether an absent message comes before all that the ledger has.
+    pub fn is_before_first(&self, message: &CommittedRow) -> bool {
+        self.first.is_none_or(|first| {
+            let began_late = self.oldest_absent < Some(first.created_at - OVERLAP);
+            message.seq < first.seq || began_late && message.created_at < first.created_at + OVERLAP
+        })
     }
 }
 
@@ -51,32 +64,34 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_messages_before_the_first_applied_one_are_skipped() {
-        // Four messages a second: `x` is applied, and `-` is absent.
-        for (messages, skipped) in [
-            ("--xxx", Some(2)),
-            ("------x-xx", Some(7)),
-            ("------xxxxx-x", None),
-            ("-x-xx", None),
-            ("x-xxx", None),
-            ("-----", None),
+    fn absent_message_after_the_first_applied_one_is_a_hole() {
+        // Four messages a second: `x` is applied, `-` precedes the first, and `o` is a hole.
+        for marks in [
+            "--xxx",
+            "------x-xx",
+            "------xxxxxox",
+            "-xoxx",
+            "xoxxx",
+            "-----",
         ] {
-            let mut start = Start::default();
-            for (seq, mark) in (1..).zip(messages.chars()) {
-                let message = CommittedRow {
-                    id: uuid::Uuid::nil(),
-                    seq,
-                    created_at: seq * OVERLAP / 4,
-                    topic: 0,
-                    fate: outbox_core::Fate::Sent,
-                };
+            let message = |seq| CommittedRow {
+                id: uuid::Uuid::nil(),
+                seq,
+                created_at: seq * OVERLAP / 4,
+                topic: 0,
+                fate: outbox_core::Fate::Sent,
+            };
+            let mut arrivals = Arrivals::default();
+            for (seq, mark) in (1..).zip(marks.chars()) {
                 match mark {
-                    'x' => start.arrived(&message),
-                    _ => start.absent(&message),
+                    'x' => arrivals.add(&message(seq), None, true),
+                    _ => arrivals.add_absent(&message(seq)),
                 }
             }
-            let found = start.skipped().map(|(count, _)| count);
-            assert_eq!(found, skipped, "{messages}");
+            for (seq, mark) in (1..).zip(marks.chars()).filter(|(_, mark)| *mark != 'x') {
+                let is_before = arrivals.is_before_first(&message(seq));
+                assert_eq!(is_before, mark == '-', "{marks}: {seq}");
+            }
         }
     }
 }

@@ -14,6 +14,10 @@ pub(crate) trait Findings {
     fn arrived(&mut self, ledger: usize, message: &CommittedRow, seen: &Seen) -> io::Result<()>;
     /// The ledger does not have the message.
     fn absent(&mut self, ledger: usize, message: &CommittedRow) -> io::Result<()>;
+    /// Every ledger was asked about the last message.
+    fn finished(&mut self) -> io::Result<()> {
+        Ok(())
+    }
     /// The ledger has a message that was not read in the outbox.
     fn unmatched(&mut self, ledger: usize, seen: &Seen) -> io::Result<()>;
 }
@@ -54,6 +58,7 @@ pub(crate) fn compare(
                 None => findings.absent(at, &message)?,
             }
         }
+        findings.finished()?;
     }
     for (at, ledger) in ledgers.iter_mut().enumerate() {
         while let Some(seen) = next(ledger, |_| true)? {

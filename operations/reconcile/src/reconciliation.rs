@@ -18,12 +18,13 @@ use crate::error::ReconcileError;
 use crate::gaps::Gaps;
 use crate::limits::{MARGIN, PAGE_ROWS};
 use crate::outcome::{Outcome, Unseen};
-use crate::recheck::{OpenLedger, Rechecker};
+use crate::recheck::{Clock, OpenLedger, Rechecker};
 use crate::report::{OutboxReport, Report};
 use crate::row::{CommittedRow, SightingRow};
 use crate::shared_ids::SharedIds;
+use crate::side::{Side, list};
 use crate::sorter::{Sorted, Sorter};
-use crate::tally::{Rules, Side, Tally, micros};
+use crate::tally::{Rules, Tally, micros};
 use crate::unmatched::UnmatchedIds;
 
 /// Which messages are compared.
@@ -51,6 +52,9 @@ pub struct Reconciliation {
     until: DateTime<Utc>,
     /// Messages sent after this time may still be in flight.
     settled_until: DateTime<Utc>,
+    clock: Clock,
+    /// When the outbox was read to its end.
+    read_at: DateTime<Utc>,
     outbox: OutboxReport,
     committed: Sorter<CommittedRow>,
     topics: HashMap<Arc<str>, Topic>,
@@ -125,6 +129,7 @@ impl Reconciliation {
                 gaps.end_before(extent.to.saturating_add(1));
                 this.unseen.absent_seqs = gaps.count;
                 this.notes.extend(gaps.note());
+                this.read_at = this.clock.now();
                 return Ok(this);
             };
             if last.seq - from + 1 != page.len() as Seq {
@@ -168,7 +173,9 @@ impl Reconciliation {
             if retained >= until {
                 return Err(wrong(gone));
             }
-            notes.push(format!("{gone}, so older messages were not compared"));
+            notes.push(format!(
+                "{gone}, so older messages were not compared. Hint: pass a later --since"
+            ));
         }
         let since = retained.unwrap_or(since);
         let late = TimeDelta::from_std(plan.late).unwrap_or(TimeDelta::MAX);
@@ -186,6 +193,8 @@ impl Reconciliation {
             since,
             until,
             settled_until,
+            clock: Clock::new(extent.now),
+            read_at: extent.now,
             outbox: OutboxReport::default(),
             committed: Sorter::new(),
             topics: HashMap::new(),
@@ -206,6 +215,12 @@ impl Reconciliation {
     /// Returns the window's start (inclusive) and end (exclusive).
     pub fn window(&self) -> (DateTime<Utc>, DateTime<Utc>) {
         (self.since, self.until)
+    }
+
+    /// Returns the time by the store's clock.
+    #[doc(hidden)]
+    pub fn now(&self) -> DateTime<Utc> {
+        self.clock.now()
     }
 
     /// The destination whose messages are compared.
@@ -298,7 +313,9 @@ impl Reconciliation {
             ..
         } = self;
         tally.topics = vec![Arc::from(""); topics.len()];
+        let mut sent = Vec::new();
         for (name, topic) in topics {
+            sent.extend(topic.is_sent.then_some(topic.number));
             tally.topics[topic.number as usize] = name;
         }
         // The join does blocking disk reads.
@@ -312,6 +329,11 @@ impl Reconciliation {
             inspect,
             destination,
             never_pruned: self.plan.never_pruned,
+            change: self.change.as_ref(),
+            clock: self.clock,
+            read_at: self.read_at,
+            settled_until: self.settled_until,
+            compacted: HashSet::new(),
             tally: &mut tally,
         };
         let mut open_ledgers = open_ledgers
@@ -325,14 +347,23 @@ impl Reconciliation {
         while let Some(unmatched) = unmatched_ids.next()? {
             tally.unexpected(&unmatched);
         }
-        notes.extend(tally.sides.iter().flat_map(Side::notes));
-        let skipped = tally.sides.iter().filter_map(|side| side.start.skipped());
-        let before_start = skipped.map(|(count, _)| count).sum();
-        let missing = tally.take_missing(Unseen {
-            before_start,
-            pruned: tally.sides.iter().map(|side| side.pruned).collect(),
-            ..self.unseen
-        })?;
+        notes.extend(
+            tally
+                .sides
+                .iter()
+                .flat_map(|side| side.notes(&tally.topics)),
+        );
+        let mut unseen = unseen(&tally.sides, self.unseen);
+        if let Some(topics) = uncovered(&tally, &sent) {
+            unseen
+                .doubts
+                .push(format!("no known consumer reads {topics}"));
+            notes.push(format!(
+                "nothing shows whether the messages of {topics} arrived. Hint: pass --inbox URL \
+                 or --ids FILE with what their consumer has applied"
+            ));
+        }
+        let missing = tally.take_missing(unseen)?;
         let report = Report {
             destination: self.plan.destination,
             since: self.since,
@@ -345,4 +376,30 @@ impl Reconciliation {
         };
         Ok(Outcome { report, missing })
     }
+}
+
+/// Adds what the ledgers could not show to `unseen`.
+fn unseen(sides: &[Side], mut unseen: Unseen) -> Unseen {
+    let is_alone = sides.iter().all(Side::is_added);
+    for (at, side) in sides.iter().enumerate() {
+        unseen.pruned.push(side.absent.pruned);
+        unseen.before_start += side.absent.before_first;
+        unseen.doubts.extend(side.doubts(is_alone));
+        if side.is_added() {
+            unseen.added_ledgers.push(at);
+            unseen.added_before_start += side.absent.before_first;
+        }
+    }
+    unseen
+}
+
+/// Names the topics among `sent` on which no ledger was compared.
+fn uncovered(tally: &Tally, sent: &[u32]) -> Option<String> {
+    let names = sent
+        .iter()
+        .map(|&topic| (topic, &*tally.topics[topic as usize]));
+    let names = names.filter(|(topic, name)| !tally.sides.iter().any(|s| s.reads(*topic, name)));
+    let mut names: Vec<_> = names.map(|(_, name)| name).collect();
+    names.sort_unstable();
+    (!names.is_empty()).then(|| list(&names))
 }

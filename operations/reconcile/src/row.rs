@@ -54,14 +54,28 @@ pub(crate) struct RecheckRow {
     pub ledger: u32,
     pub seq: Reverse<i64>,
     pub message: CommittedRow,
+    /// The broker lacks it too.
+    pub is_gone: bool,
+    /// The broker lacks it, and a consumer has it.
+    pub is_applied: bool,
 }
 
 /// A message that a ledger should have, and does not. Of one seq, a missing one sorts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct LackingRow {
     pub seq: i64,
-    pub is_undecided: bool,
+    pub lack: Lack,
+    pub ledger: u32,
+    pub id: Uuid,
     pub created_at: i64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Lack {
+    Missing,
+    Undecided,
+    /// Undecided in a ledger that nobody asked for, so it is never resent.
+    Noted,
 }
 
 impl RecheckRow {
@@ -70,11 +84,17 @@ impl RecheckRow {
             ledger: ledger as u32,
             seq: Reverse(message.seq),
             message,
+            is_gone: false,
+            is_applied: false,
         }
     }
 }
 
 impl CommittedRow {
+    pub fn is_sent(&self) -> bool {
+        matches!(self.fate, Fate::Sent | Fate::SentLately)
+    }
+
     pub fn new(message: &Committed, topic: u32) -> Self {
         Self {
             id: message.id,
@@ -169,38 +189,47 @@ impl Row for UnmatchedRow {
 }
 
 impl Row for RecheckRow {
-    const BYTES: usize = 4 + CommittedRow::BYTES;
+    const BYTES: usize = 6 + CommittedRow::BYTES;
 
     fn write(&self, to: &mut Vec<u8>) {
         to.extend(self.ledger.to_le_bytes());
+        to.extend([u8::from(self.is_gone), u8::from(self.is_applied)]);
         self.message.write(to);
     }
 
     fn read(from: &mut &[u8]) -> Self {
         let ledger = u32::from_le_bytes(take(from));
-        Self::new(ledger as usize, CommittedRow::read(from))
+        let [is_gone, is_applied] = take(from).map(|flag| flag == 1);
+        Self {
+            is_gone,
+            is_applied,
+            ..Self::new(ledger as usize, CommittedRow::read(from))
+        }
     }
 }
 
 impl Row for LackingRow {
-    const BYTES: usize = 17;
+    const BYTES: usize = 37;
 
     fn write(&self, to: &mut Vec<u8>) {
         to.extend(self.seq.to_le_bytes());
-        to.push(self.is_undecided.into());
+        to.push(self.lack as u8);
+        to.extend(self.ledger.to_le_bytes());
+        to.extend(self.id.as_bytes());
         to.extend(self.created_at.to_le_bytes());
     }
 
     fn read(from: &mut &[u8]) -> Self {
         Self {
             seq: i64::from_le_bytes(take(from)),
-            is_undecided: take::<1>(from)[0] == 1,
+            lack: [Lack::Missing, Lack::Undecided, Lack::Noted][usize::from(take::<1>(from)[0])],
+            ledger: u32::from_le_bytes(take(from)),
+            id: Uuid::from_bytes(take(from)),
             created_at: i64::from_le_bytes(take(from)),
         }
     }
 }
 
-/// An id alone.
 /// A message that one of several stores has sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SentRow {

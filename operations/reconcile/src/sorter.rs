@@ -7,6 +7,7 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
+use std::sync::Arc;
 
 use crate::limits::{MERGE_BYTES, RUN_ROWS};
 use crate::row::Row;
@@ -68,7 +69,7 @@ impl<R: Row> Sorter<R> {
     pub fn sorted(mut self) -> io::Result<Sorted<R>> {
         self.rows.sort_unstable();
         let mut sorted = Sorted {
-            file: self.file,
+            file: self.file.map(Arc::new),
             runs: Vec::new(),
             heap: BinaryHeap::new(),
         };
@@ -93,14 +94,16 @@ impl<R: Row> Sorter<R> {
     }
 }
 
-/// Yields the rows in order.
+/// Yields the rows in order. A clone continues from the same row.
+#[derive(Clone)]
 pub(crate) struct Sorted<R> {
-    file: Option<File>,
+    file: Option<Arc<File>>,
     runs: Vec<Run<R>>,
     /// The next row of each run.
     heap: BinaryHeap<Reverse<(R, usize)>>,
 }
 
+#[derive(Clone)]
 struct Run<R> {
     rows: std::vec::IntoIter<R>,
     /// The part of the file that is still unread.

@@ -1,21 +1,18 @@
 //! Classifies and counts the results of the join.
 
-use std::collections::BTreeMap;
 use std::io;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use chrono::{DateTime, SecondsFormat, Utc};
-use outbox_core::{BrokerChange, Fate};
-use uuid::Uuid;
+use chrono::{DateTime, Utc};
+use outbox_core::Fate;
 
 use crate::compare::{Findings, Seen};
 use crate::limits::{EXAMPLES, MARGIN, SLICES, TOPICS};
 use crate::outcome::{Missing, Unseen};
 use crate::report::{Example, Finding, LedgerReport, Slice, TopicReport};
-use crate::row::{CommittedRow, LackingRow, RecheckRow, UnmatchedRow};
+use crate::row::{CommittedRow, Lack, LackingRow, RecheckRow, UnmatchedRow};
+use crate::side::Side;
 use crate::sorter::Sorter;
-use crate::start::Start;
 use crate::unmatched::UnmatchedIds;
 
 /// The thresholds for classifying a message. All times are microseconds since 1970.
@@ -27,100 +24,6 @@ pub(crate) struct Rules {
     pub is_shortened: bool,
     /// What takes longer is late.
     pub late: i64,
-}
-
-/// What is known of a ledger beside its messages.
-#[derive(Default)]
-pub(crate) struct Side {
-    /// It has a message as soon as the outbox shows it as sent. Other ledgers may lag.
-    pub at_once: bool,
-    /// For each topic: messages created before this time may have been pruned.
-    pub held_since: Vec<Option<i64>>,
-    pub report: LedgerReport,
-    /// Missing messages by topic.
-    pub missing: BTreeMap<u32, u64>,
-    /// It stays open for lookups of single messages.
-    pub allows_lookups: bool,
-    /// An absent message may wait in its queue.
-    pub has_queue: bool,
-    /// The absent messages that expired in that queue.
-    pub expired: u64,
-    /// The ids that were not read.
-    pub skipped: Vec<RangeInclusive<Uuid>>,
-    /// The absent messages that it is shown to have pruned.
-    pub pruned: u64,
-    /// The most by which a message seemed to arrive before it was created, in microseconds.
-    pub clock_skew: i64,
-    /// Its oldest undecided message.
-    pub undecided: Option<CommittedRow>,
-    pub start: Start,
-    /// Why messages can be undecided.
-    pub notes: Vec<String>,
-    /// When it became the destination's broker.
-    pub change: Option<BrokerChange>,
-    /// The absent messages that went to an earlier broker.
-    pub elsewhere: u64,
-}
-
-impl Side {
-    pub fn has_skipped(&self, id: Uuid) -> bool {
-        self.skipped.iter().any(|range| range.contains(&id))
-    }
-
-    /// Returns the notes about its absent messages.
-    pub fn notes(&self) -> Vec<String> {
-        let (name, mut notes) = (&self.report.name, Vec::new());
-        if let Some(oldest) = &self.undecided {
-            let (count, id, seq) = (self.report.unknown, oldest.id, oldest.seq);
-            match self.start.skipped() {
-                Some((skipped, after)) => notes.push(format!(
-                    "{skipped} message(s) precede the first one that {name} has. It started after \
-                     them, or its inbox was emptied. --since {} leaves them out, and --resend \
-                     --undecided makes it apply them",
-                    after.to_rfc3339_opts(SecondsFormat::Millis, true)
-                )),
-                None => notes.clone_from(&self.notes),
-            }
-            notes.push(format!(
-                "{count} message(s) are undecided in {name}; the oldest is {id} (seq {seq})"
-            ));
-        }
-        if self.pruned > 0 {
-            let count = self.pruned;
-            notes.push(format!(
-                "{name} has pruned {count} message(s) of this range, so they were not seen"
-            ));
-        }
-        if self.expired > 0 {
-            let count = self.expired;
-            notes.push(format!(
-                "{count} message(s) expired before {name} applied them, and are not missing"
-            ));
-        }
-        notes.extend(self.change_note());
-        notes
-    }
-
-    fn change_note(&self) -> Option<String> {
-        let BrokerChange { from, at, .. } = self.change.as_ref()?;
-        let (name, at) = (
-            &self.report.name,
-            at.to_rfc3339_opts(SecondsFormat::Millis, true),
-        );
-        let effect = match (self.elsewhere, self.report.missing + self.report.unknown) {
-            (0, 0) => return None,
-            (0, _) => {
-                format!("Absent messages may have gone there, and --since {at} leaves them out")
-            }
-            (count, _) => format!(
-                "{count} earlier message(s) were not sent to {name}, and are not missing in it. \
-                 --inbox URL checks that consumers applied them"
-            ),
-        };
-        Some(format!(
-            "the destination's broker was {from} until {at}. {effect}"
-        ))
-    }
 }
 
 /// All counts.
@@ -135,6 +38,10 @@ pub(crate) struct Tally {
     pub rechecks: Sorter<RecheckRow>,
     /// What ledgers have and the outbox was not seen to have.
     pub unmatched_ids: UnmatchedIds,
+    /// The broker lacks the message that is being joined.
+    is_gone: bool,
+    /// Its recheck at the broker, which waits for what the consumers have.
+    gone: Option<RecheckRow>,
 }
 
 impl Tally {
@@ -147,6 +54,8 @@ impl Tally {
             lacking: Sorter::new(),
             rechecks: Sorter::new(),
             unmatched_ids,
+            is_gone: false,
+            gone: None,
         }
     }
 
@@ -171,57 +80,82 @@ impl Tally {
         self.sides[ledger].report.example(example);
     }
 
-    /// Returns whether the ledger should have an absent message by now. Counts one that is under way.
-    pub fn is_overdue(&mut self, ledger: usize, message: &CommittedRow) -> bool {
-        let side = &mut self.sides[ledger];
-        let is_under_way = message.fate == Fate::SentLately && !side.at_once;
-        side.report.under_way += u64::from(is_under_way);
-        !is_under_way && matches!(message.fate, Fate::Sent | Fate::SentLately)
-    }
-
     pub fn missing(&mut self, ledger: usize, message: &CommittedRow) -> io::Result<()> {
         let side = &mut self.sides[ledger];
         side.report.missing += 1;
         *side.missing.entry(message.topic).or_default() += 1;
         self.note(ledger, Finding::Missing, message);
-        self.lacks(message, false)
+        self.lacks(ledger, message, Lack::Missing)
     }
 
-    pub fn undecided(&mut self, ledger: usize, message: &CommittedRow) -> io::Result<()> {
+    /// Counts a message that the ledger has not reached, although it is overdue.
+    pub fn backlog(&mut self, ledger: usize, message: &CommittedRow) -> io::Result<()> {
+        self.sides[ledger].absent.backlog += 1;
+        self.undecided(ledger, message)
+    }
+
+    /// Counts a message that may precede the consumer's start.
+    pub fn before_first(&mut self, ledger: usize, message: &CommittedRow) -> io::Result<()> {
+        let absent = &mut self.sides[ledger].absent;
+        absent.before_first += 1;
+        absent.before_first_until = absent.before_first_until.max(message.created_at);
+        self.undecided(ledger, message)
+    }
+
+    /// Counts a message that the ledger may have pruned.
+    pub fn unexplained(&mut self, ledger: usize, message: &CommittedRow) -> io::Result<()> {
+        let oldest = &mut self.sides[ledger].absent.unexplained;
+        if oldest.is_none_or(|oldest| message.seq < oldest.seq) {
+            *oldest = Some(*message);
+        }
+        self.undecided(ledger, message)
+    }
+
+    pub fn pruned(&mut self, ledger: usize, is_applied: bool) {
+        let absent = &mut self.sides[ledger].absent;
+        absent.pruned += 1;
+        absent.pruned_but_applied += u64::from(is_applied);
+    }
+
+    fn undecided(&mut self, ledger: usize, message: &CommittedRow) -> io::Result<()> {
         let side = &mut self.sides[ledger];
         side.report.unknown += 1;
-        if side.undecided.is_none_or(|oldest| message.seq < oldest.seq) {
-            side.undecided = Some(*message);
-        }
-        self.lacks(message, true)
+        let lack = if side.is_added() {
+            Lack::Noted
+        } else {
+            Lack::Undecided
+        };
+        self.lacks(ledger, message, lack)
     }
 
-    fn lacks(&mut self, message: &CommittedRow, is_undecided: bool) -> io::Result<()> {
+    fn lacks(&mut self, ledger: usize, message: &CommittedRow, lack: Lack) -> io::Result<()> {
         self.lacking.push(LackingRow {
             seq: message.seq,
-            is_undecided,
+            lack,
+            ledger: ledger as u32,
+            id: message.id,
             created_at: message.created_at,
         })
     }
 
-    /// Returns each missing or undecided message once, and adds the missing ones to the slices.
-    pub fn take_missing(&mut self, unseen: Unseen) -> io::Result<Missing> {
-        let mut all = std::mem::replace(&mut self.lacking, Sorter::new()).sorted()?;
-        let (mut rows, mut count, mut undecided, mut last) = (Sorter::new(), 0, 0, None);
+    /// Returns the missing and undecided messages, and adds the missing ones to the slices.
+    pub fn take_missing(&mut self, mut unseen: Unseen) -> io::Result<Missing> {
+        let rows = std::mem::replace(&mut self.lacking, Sorter::new()).sorted()?;
+        let (mut all, mut count, mut undecided, mut last) = (rows.clone(), 0, 0, None);
         while let Some(row) = all.next()? {
-            if last.replace(row.seq) == Some(row.seq) {
-                continue;
+            match row.lack {
+                _ if last.replace(row.seq) == Some(row.seq) => {}
+                Lack::Missing => {
+                    count += 1;
+                    self.slice(row.created_at).missing += 1;
+                }
+                Lack::Undecided => undecided += 1,
+                Lack::Noted => unseen.noted += 1,
             }
-            if row.is_undecided {
-                undecided += 1;
-            } else {
-                count += 1;
-                self.slice(row.created_at).missing += 1;
-            }
-            rows.push(row)?;
         }
         Ok(Missing {
-            rows: rows.sorted()?,
+            rows,
+            last: None,
             count,
             undecided,
             includes_undecided: false,
@@ -282,10 +216,17 @@ impl Findings for Tally {
     fn arrived(&mut self, ledger: usize, message: &CommittedRow, seen: &Seen) -> io::Result<()> {
         // An inbox records an erased message like one whose dead letter was forgotten.
         let is_erased = message.fate == Fate::Discarded && seen.dead && seen.arrived_at.is_none();
-        if message.fate == Fate::Elsewhere || is_erased && self.sides[ledger].allows_lookups {
+        let (side, is_compared) = (&mut self.sides[ledger], message.fate != Fate::Elsewhere);
+        if is_erased && side.allows_lookups {
             return Ok(());
         }
-        self.sides[ledger].start.arrived(message);
+        side.arrivals.add(message, seen.arrived_at, is_compared);
+        if !is_compared {
+            return Ok(());
+        }
+        if let Some(gone) = self.gone.as_mut().filter(|_| side.is_added()) {
+            gone.is_applied = true;
+        }
         let lag = seen.arrived_at.map_or(0, |at| at - message.created_at);
         // An id that arrived much earlier was used before, and says nothing about clocks.
         if lag > -MARGIN.num_milliseconds() * 1_000 {
@@ -315,32 +256,44 @@ impl Findings for Tally {
     }
 
     fn absent(&mut self, ledger: usize, message: &CommittedRow) -> io::Result<()> {
-        let recheck = RecheckRow::new(ledger, *message);
+        let mut recheck = RecheckRow::new(ledger, *message);
         let side = &mut self.sides[ledger];
-        if side
-            .change
-            .as_ref()
-            .is_some_and(|change| message.seq <= change.elsewhere_through)
-        {
-            side.elsewhere += u64::from(matches!(message.fate, Fate::Sent | Fate::SentLately));
+        let change = side.change.as_ref();
+        if change.is_some_and(|change| message.seq <= change.elsewhere_through) {
+            side.absent.elsewhere += u64::from(message.is_sent());
             return Ok(());
         }
-        if message.fate != Fate::Elsewhere && side.has_skipped(message.id)
-            || message.fate == Fate::Sent && side.has_queue
-        {
+        let may_be_there = message.fate != Fate::Elsewhere && side.has_skipped(message.id);
+        if may_be_there || message.is_sent() && side.expectation.is_some() {
+            recheck.is_gone = self.is_gone;
             return self.rechecks.push(recheck);
         }
-        if !self.is_overdue(ledger, message) {
+        let is_under_way = message.fate == Fate::SentLately && !side.at_once;
+        side.report.under_way += u64::from(is_under_way);
+        if is_under_way || !message.is_sent() {
             return Ok(());
         }
-        let side = &self.sides[ledger];
-        match side.held_since.get(message.topic as usize) {
-            Some(Some(held)) if message.created_at < *held && side.allows_lookups => {
-                self.rechecks.push(recheck)
-            }
-            Some(Some(held)) if message.created_at < *held => self.undecided(ledger, message),
-            _ => self.missing(ledger, message),
+        self.is_gone |= side.at_once;
+        let held = side
+            .held_since
+            .get(message.topic as usize)
+            .copied()
+            .flatten();
+        match held.is_some_and(|held| message.created_at < held) {
+            true if side.allows_lookups => self
+                .gone
+                .replace(recheck)
+                .map_or(Ok(()), |other| self.rechecks.push(other)),
+            true => self.unexplained(ledger, message),
+            false => self.missing(ledger, message),
         }
+    }
+
+    fn finished(&mut self) -> io::Result<()> {
+        self.is_gone = false;
+        self.gone
+            .take()
+            .map_or(Ok(()), |row| self.rechecks.push(row))
     }
 
     /// Within the window it may be a message that was committed late, or created long before it

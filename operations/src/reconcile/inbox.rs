@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use chrono::{DateTime, TimeDelta, Utc};
+use outbox_core::consumer_reports::LetterRow;
 use outbox_core::{
-    Absence, ConsumerQueue, DeadLetterFilter, InboxAdmin, InboxAdminError, Ledger, LedgerError,
-    Pending, Sighting,
+    Absence, ConsumerQueue, InboxAdmin, InboxAdminError, Ledger, LedgerError, Pending, Sighting,
 };
 use outbox_reconcile::limits::{MARGIN, PAGE_ROWS};
 use uuid::Uuid;
@@ -21,8 +21,8 @@ const RESOLUTION: TimeDelta = TimeDelta::milliseconds(1);
 
 /// One consumer of an inbox, as a [`Ledger`].
 pub struct Applied {
-    inbox: Arc<dyn InboxAdmin>,
-    consumer: String,
+    pub(super) inbox: Arc<dyn InboxAdmin>,
+    pub(super) consumer: String,
     since: DateTime<Utc>,
     /// The last id that was read; `None` when all were.
     after: Option<Uuid>,
@@ -34,6 +34,8 @@ pub struct Applied {
     oldest: Option<DateTime<Utc>>,
     /// What is older may have been pruned; known after the last page.
     held_since: Option<DateTime<Utc>>,
+    /// A recorded prune may have reached the messages before this time; known after the last page.
+    pruning_reaches: Option<DateTime<Utc>>,
     /// Everything that was applied up to this time is pruned; known after the last page.
     pruned_up_to: Option<DateTime<Utc>>,
     /// The consumer has pruned, or has a message from before the window; known after the last page.
@@ -43,7 +45,7 @@ pub struct Applied {
     skipped: Vec<RangeInclusive<Uuid>>,
     /// Its queue, if that had messages or a destination before the first page.
     queue: Option<ConsumerQueue>,
-    /// The messages that left the queue as dead letters after the last page.
+    /// The messages that became dead letters after the last page.
     died_since: HashMap<Uuid, Sighting>,
 }
 
@@ -93,6 +95,7 @@ impl Applied {
             forgotten: Uuid::nil(),
             oldest: None,
             held_since: None,
+            pruning_reaches: None,
             pruned_up_to: None,
             has_history: false,
             wanted: None,
@@ -105,6 +108,12 @@ impl Applied {
     /// Returns its name in the report.
     pub fn name(&self) -> String {
         format!("consumer {}", self.consumer)
+    }
+
+    /// Returns its inbox and the consumer's name.
+    #[doc(hidden)]
+    pub fn source(&self) -> (Arc<dyn InboxAdmin>, String) {
+        (self.inbox.clone(), self.consumer.clone())
     }
 
     /// Limits the read to messages created since then, with a margin for clock skew.
@@ -164,7 +173,8 @@ impl Applied {
         self.has_history |= reaches_back || pruned.is_some();
         let pruned = pruned.filter(|up_to| *up_to >= self.since);
         // Clocks differ.
-        self.held_since = first.max(pruned.map(|up_to| up_to + MARGIN));
+        self.pruning_reaches = pruned.map(|up_to| up_to + MARGIN);
+        self.held_since = first.max(self.pruning_reaches);
         // Every deletion raises the cutoff, but only a complete prune leaves nothing older.
         if let Some(up_to) = pruned.filter(|_| pruned != self.pruned_up_to)
             && !reaches_back
@@ -186,18 +196,22 @@ impl Applied {
     /// Returns the next dead letters that have a message id.
     async fn letters(&mut self) -> Result<Vec<Sighting>, Error> {
         loop {
-            let filter = DeadLetterFilter {
-                consumer: Some(self.consumer.clone()),
-                applied_since: false,
-                after: self.letter,
-                limit: PAGE_ROWS,
-            };
-            let letters = self.inbox.dead_letters(&filter).await?;
-            let Some(last) = letters.last() else {
+            let letters = self
+                .inbox
+                .letter_ids(&self.consumer, self.letter, PAGE_ROWS);
+            let letters = letters.await?;
+            let Some((last, ..)) = letters.last() else {
                 return Ok(Vec::new());
             };
-            self.letter = last.id;
-            let page: Vec<_> = letters.iter().filter_map(Sighting::of_letter).collect();
+            self.letter = *last;
+            let sighting = |(_, id, at): LetterRow| {
+                Some(Sighting {
+                    id: id?,
+                    arrived_at: Some(at),
+                    dead: true,
+                })
+            };
+            let page: Vec<_> = letters.into_iter().filter_map(sighting).collect();
             if !page.is_empty() {
                 return Ok(page);
             }
@@ -293,8 +307,8 @@ impl Ledger for Applied {
             Some(sent_by) if message.created_at < sent_by + RESOLUTION => {
                 Absence::Pruned { sent_by }
             }
-            // A queue gets every message of its destination, whenever its consumer starts.
-            _ if self.has_history || self.has_destination() => Absence::Undecided,
+            _ if Some(message.created_at) < self.pruning_reaches => Absence::Undecided,
+            _ if self.has_history => Absence::Missing,
             _ => Absence::BeforeFirst,
         }
     }
@@ -304,10 +318,7 @@ impl Ledger for Applied {
     }
 
     async fn find(&mut self, ids: &[Uuid]) -> Result<Vec<Sighting>, LedgerError> {
-        let mut found = match self.has_queue() {
-            true => self.died_among(ids).await.map_err(failed)?,
-            false => Vec::new(),
-        };
+        let mut found = self.died_among(ids).await.map_err(failed)?;
         let applied = self.inbox.applied_among(&self.consumer, ids).await;
         let applied = applied.map_err(|error| failed(error.into()))?;
         self.saw(&applied);
@@ -332,7 +343,7 @@ impl Ledger for Applied {
     }
 }
 
-fn failed(error: Error) -> LedgerError {
+pub(super) fn failed(error: Error) -> LedgerError {
     let text = error.to_string();
     match error.kind() {
         ErrorKind::Unavailable => LedgerError::Outage(text),

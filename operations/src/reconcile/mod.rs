@@ -2,51 +2,33 @@
 //!
 //! [`compare`] changes nothing, and its [`Outcome`] is the preview of [`resend`].
 
+mod compare;
+mod confirm;
+mod consumer;
 mod inbox;
+mod reports;
 
-use std::iter::repeat;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use chrono::{DateTime, Utc};
-use outbox_core::{
-    Admin, HeldRecords, Ledger, Reconciled, ReconciledRun, Selection, Severity, Source,
-};
-use outbox_reconcile::{
-    BrokerLog, Missing, Outcome, Plan, ReconcileError, Reconciliation, Report, SharedIds,
-};
+use outbox_core::{Admin, HeldRecords, Reconciled, ReconciledRun, Selection, Source};
+use outbox_reconcile::{Missing, Outcome, Plan, ReconcileError, Report};
 
-use crate::{BrokerError, Brokers, Error, OnProgress, Stage};
+use crate::{BrokerError, Brokers, Error};
+#[doc(hidden)]
+pub use compare::{Comparison, comparison};
+pub use compare::{Ledgers, compare};
+#[doc(hidden)]
+pub use confirm::{Resent, Stalled};
+#[doc(hidden)]
+pub use consumer::known_consumers;
 pub use inbox::{Applied, consumers};
 
 /// Resends that are requested in one transaction. If the command is killed and repeated, those
 /// already requested count as in flight, not as missing.
 const RESENT_AT_ONCE: usize = 100_000;
-
-/// The ledgers to compare the outbox with.
-#[derive(Default)]
-#[non_exhaustive]
-pub struct Ledgers<'a> {
-    /// If set, the records that the destination's broker holds. For a destination that delivers to
-    /// a consumer's queue, that is the consumer's inbox.
-    pub broker: Option<&'a dyn Brokers>,
-    /// What consumers have applied: see [`consumers`].
-    pub consumers: Vec<Applied>,
-    /// Any other ledgers, each with its name for the report.
-    pub others: Vec<(String, Box<dyn Ledger>)>,
-    /// The store's name, if other stores may share the broker and the inboxes.
-    pub store: Option<String>,
-    /// Read the whole broker and each whole inbox, and not only the window.
-    pub full_scan: bool,
-    /// Like `consumers`, in inboxes that no other store delivers to.
-    pub own_consumers: Vec<Applied>,
-    /// No other store delivers to the inbox that `broker` returns.
-    pub owns_queue: bool,
-    /// Set if several stores are compared in turn. They then share `others` too. If a ledger is
-    /// shared, it gets the ids that `store` has sent.
-    pub shared_ids: Option<SharedIds>,
-}
 
 /// Returns the destination to reconcile: `named` if it exists, or else the store's only one.
 pub async fn destination(admin: &dyn Admin, named: Option<&str>) -> Result<String, Error> {
@@ -59,95 +41,6 @@ pub async fn destination(admin: &dyn Admin, named: Option<&str>) -> Result<Strin
         (Some(name), _) => Err(Error::UnknownDestination { name, known }),
         (None, _) => Err(Error::AmbiguousDestination { known }),
     }
-}
-
-/// Reads the outbox, then each ledger, and compares them.
-pub async fn compare(
-    admin: &dyn Admin,
-    plan: Plan,
-    mut ledgers: Ledgers<'_>,
-    progress: OnProgress<'_>,
-) -> Result<Outcome, Error> {
-    let mut queue = None;
-    if let Some(brokers) = ledgers.broker
-        && let Some((inbox, consumer)) = brokers.inbox(&plan.destination).await?
-    {
-        let own = Applied::new(inbox, consumer);
-        let mut named = ledgers.consumers.iter().chain(&ledgers.own_consumers);
-        if named.all(|one| one.name() != own.name()) {
-            queue = Some(own.name());
-            match ledgers.owns_queue {
-                true => ledgers.own_consumers.insert(0, own),
-                false => ledgers.consumers.insert(0, own),
-            }
-        }
-        ledgers.broker = None;
-    }
-    let of_outbox = |read, all| progress(Stage::ReadingOutbox.at(read, all));
-    let has_shared = !ledgers.consumers.is_empty() || !ledgers.others.is_empty();
-    let shared = ledgers.shared_ids.as_ref().filter(|_| has_shared);
-    let shared = shared.zip(ledgers.store.as_deref());
-    let mut comparison = Reconciliation::begin_among(plan, admin, shared, of_outbox).await?;
-    // Each ledger has about as many messages as the outbox.
-    let committed = comparison.committed();
-    let of_ledger = |read| progress(Stage::ReadingLedger.at(read, committed));
-    if let Some(brokers) = ledgers.broker {
-        // Opened only now, so that it holds every message that the outbox reported as sent.
-        let source = brokers.held(comparison.destination()).await?;
-        let mut log = BrokerLog::new(source, comparison.topics(), comparison.window());
-        if !ledgers.full_scan {
-            log = log.seeking();
-        }
-        let store = ledgers.store.as_deref();
-        comparison
-            .read_broker("broker", store, log, of_ledger)
-            .await?;
-    }
-    let is_named = ledgers.store.is_some();
-    let own = ledgers.own_consumers.into_iter().zip(repeat(false));
-    for (mut inbox, is_shared) in own.chain(ledgers.consumers.into_iter().zip(repeat(is_named))) {
-        inbox.since(comparison.window().0);
-        if !ledgers.full_scan {
-            inbox.seek(comparison.window());
-        }
-        let name = inbox.name();
-        comparison
-            .read_inbox(&name, is_shared, Box::new(inbox), of_ledger)
-            .await?;
-        if queue == Some(name) {
-            comparison.mark_as_broker();
-        }
-    }
-    for (name, mut ledger) in ledgers.others {
-        match ledgers.shared_ids.is_some() {
-            true => {
-                comparison
-                    .read_shared_inbox(&name, &mut *ledger, of_ledger)
-                    .await?
-            }
-            false => {
-                comparison
-                    .read(&name, false, &mut *ledger, of_ledger)
-                    .await?
-            }
-        }
-    }
-    let mut outcome = comparison.compare_with_keys(admin, admin.inspect()).await?;
-    if outcome.unseen().absent_seqs > 0 || outcome.unseen().is_shortened {
-        for note in missing_partitions(admin).await {
-            outcome.note_dropped_partition(note);
-        }
-    }
-    Ok(outcome)
-}
-
-/// Returns the store's own findings about partitions that were dropped. A store that cannot be
-/// examined has none: the report mentions the absent seqs in any case.
-async fn missing_partitions(admin: &dyn Admin) -> impl Iterator<Item = String> {
-    let findings = admin.doctor().await.unwrap_or_default().into_iter();
-    findings
-        .filter(|found| found.check == "partitions_missing" && found.severity == Severity::Error)
-        .map(|found| found.text)
 }
 
 /// Returns whether no message of `destination` from `since` on is missing or undecided in a broker.
@@ -244,13 +137,13 @@ pub async fn record_run(
 /// Returns the totals of `outcome`, without undecided messages that its verdict excuses.
 pub fn totals(outcome: &Outcome) -> ReconciledRun {
     let report = &outcome.report;
-    let ledgers = &report.ledgers;
+    let ledgers = || outcome.unseen().selected(report);
     let found = Reconciled {
         at: Utc::now(),
         committed: report.outbox.committed,
         missing: outcome.missing.count(),
-        unexpected: ledgers.iter().map(|ledger| ledger.unexpected).sum(),
-        dead: report.outbox.dead + ledgers.iter().map(|ledger| ledger.dead).sum::<u64>(),
+        unexpected: ledgers().map(|ledger| ledger.unexpected).sum(),
+        dead: report.outbox.dead + ledgers().map(|ledger| ledger.dead).sum::<u64>(),
     };
     match outcome.unseen().excuses_undecided(report) {
         true => ReconciledRun::new(found, 0),

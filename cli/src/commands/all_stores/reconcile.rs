@@ -56,7 +56,7 @@ impl Found {
         let verdict = || hints::usable(&summary.verdict_text(args), one);
         Self {
             verdict: (summary.verdict != "ok").then(verdict),
-            exit: summary.exit(args),
+            exit: summary.exit(),
             collisions: None,
             shared_ids: 0,
             summary,
@@ -187,6 +187,8 @@ fn name(one: &Settings) -> String {
 fn check_options(args: &Reconcile) -> Result<(), Problem> {
     match args {
         _ if args.html.is_some() => Err(needs_one_store("--html")),
+        _ if args.missing_ids.is_some() => Err(needs_one_store("--missing-ids")),
+        _ if args.wait.is_some() => Err(needs_one_store("--wait")),
         // Each store reads the file again.
         _ if args
             .ids

@@ -24,7 +24,7 @@ use crate::output::Output;
 use crate::store::{IfMissing, backend, open};
 pub(super) use change::Plan;
 pub use encoder::Encoder;
-pub(super) use inboxes::other_databases;
+pub(super) use inboxes::{location, other_databases};
 pub(super) use plan::Request;
 pub(super) use scope::Scope;
 

@@ -60,14 +60,12 @@ fn banner(found: Found<'_>) -> String {
         "<section class=\"verdict {}\"><h2>{}</h2><p>Result: {}.</p></section>",
         found.word(),
         headline(found),
-        escaped(&found.meaning())
+        escaped(&found.summary(false))
     )
 }
 
 fn headline(found: Found<'_>) -> String {
     let report = found.report;
-    // The slices count a message once, however many ledgers lack it.
-    let missing: u64 = report.slices.iter().map(|slice| slice.missing).sum();
     let word = match found.verdict() {
         Verdict::Well => "OK",
         Verdict::Ill => "Failed",
@@ -75,7 +73,7 @@ fn headline(found: Found<'_>) -> String {
     };
     let mut text = format!(
         "{word}: {} of {} committed messages missing",
-        thousands(missing),
+        thousands(found.missing()),
         thousands(report.outbox.committed)
     );
     for (name, count) in found.sums() {

@@ -1,41 +1,38 @@
 //! `outbox reconcile`: checks that every committed message has arrived, and resends only the
 //! missing ones.
 
+mod destination;
 mod html;
+mod known;
 mod ledgers;
+mod repair;
 mod scheduled;
+mod summary;
 mod text;
 mod verdict;
 
-use outbox_core::Admin;
-use outbox_operations::locks::despite_locks;
-use outbox_operations::reconcile;
-use outbox_reconcile::{Missing, Outcome, Report, Unseen, Verdict};
 use serde::Serialize;
 
-use super::{ask, hints, resend};
-use crate::args;
+use super::{ask, hints};
+use crate::args::Reconcile;
 use crate::config::Settings;
 use crate::exit::{Exit, Problem};
-use crate::output::Output;
+use crate::output::{Output, line, wrapped};
 use crate::store::{IfMissing, open};
+use destination::Ending;
 pub(super) use ledgers::{Compared, uses_broker};
 pub(super) use scheduled::now as scheduled_now;
 pub use scheduled::{pairs, scheduled};
+pub(super) use summary::Summary;
 use verdict::Found;
 
 /// Runs the command.
-pub async fn run(
-    args: &args::Reconcile,
-    settings: &Settings,
-    output: Output,
-) -> Result<Exit, Problem> {
+pub async fn run(args: &Reconcile, settings: &Settings, output: Output) -> Result<Exit, Problem> {
     if args.scheduled {
         let meant = scheduled::now(args, settings)?;
         return Box::pin(run(&meant, settings, output)).await;
     }
-    let asks = args.resend && !args.consent.yes && !args.consent.dry_run;
-    if asks {
+    if args.resend && !args.consent.yes && !args.consent.dry_run {
         ask::require_terminal("resend the missing messages", output)?;
     }
     let store = open(&settings.store, IfMissing::Fail).await?;
@@ -45,164 +42,140 @@ pub async fn run(
         inbox: store.store.inbox_port(),
         shared_ids: None,
     };
-    let outcome = despite_locks(&*store.admin, compared.compare(args, output), |text| {
-        tracing::warn!("{text}")
-    })
-    .await?;
-    let (summary, missing) = Summary::new(args, outcome);
-    if let Some(path) = &args.html {
-        html::write(path, summary.found(args))?;
+    let writes_file = args.html.is_some() || args.missing_ids.is_some();
+    if args.destination.is_none() && args.selects_nothing() && !writes_file {
+        let all = store.admin.destinations().await?;
+        if all.len() > 1 {
+            let names = all.into_iter().map(|one| one.name).collect();
+            return every_destination(args, names, &compared, output).await;
+        }
     }
-    finish(args, &*store.admin, summary, missing, settings, output).await
+    let ending = destination::reconcile(args, &compared, output).await?;
+    output.emit(&ending.summary, |_| {
+        conclusion(&ending.verdict, ending.next.as_ref(), settings)
+    })?;
+    Ok(unless_mistyped(args, &[&ending.summary], ending.exit))
 }
 
-/// What `--json` prints: the report, and the result of a resend.
-#[derive(Debug, Serialize)]
-pub(super) struct Summary {
-    #[serde(flatten)]
-    pub report: Report,
-    /// `ok`, `failed` or `unknown`.
-    pub verdict: &'static str,
-    /// Messages that are undecided in some ledger and missing in none.
-    undecided: u64,
-    /// Undecided messages that precede a new consumer's first one, summed over the ledgers.
-    before_start: u64,
-    /// Absent messages that are shown to be pruned, summed over the ledgers.
-    pub pruned: u64,
-    /// Messages that are not due yet.
-    scheduled: u64,
-    /// Seqs of the range that have no message.
-    absent_seqs: u64,
-    /// Messages that were queued for a resend; `null` without --resend.
-    pub resent: Option<u64>,
-    /// They were only counted.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    dry_run: bool,
+fn conclusion(verdict: &(&str, String), next: Option<&String>, settings: &Settings) -> String {
+    let next = next.map_or_else(String::new, |next| {
+        hints::usable(&format!("`{next}`"), settings)
+            .trim_matches('`')
+            .to_owned()
+    });
+    let next = if next.is_empty() {
+        next
+    } else {
+        format!("next: {next}\n")
+    };
+    format!("\n{next}verdict: {}: {}\n", verdict.0, verdict.1)
+}
+
+/// Otherwise a mistyped topic would always pass.
+fn unless_mistyped(args: &Reconcile, summaries: &[&Summary], exit: Exit) -> Exit {
+    let is_empty = summaries.iter().all(|one| one.report.outbox.committed == 0);
+    match exit {
+        Exit::Ok if args.topic.is_some() && is_empty => Exit::NotFound,
+        exit => exit,
+    }
+}
+
+/// What `--json` prints for several destinations.
+#[derive(Serialize)]
+struct Several<'a> {
+    /// The worst of their verdicts. One that was not compared is `unknown`.
+    verdict: &'static str,
+    destinations: Vec<&'a Summary>,
+    not_compared: &'a [NotCompared],
+}
+
+#[derive(Serialize)]
+struct NotCompared {
+    destination: String,
+    error: String,
     #[serde(skip)]
-    unseen: Unseen,
+    exit: Exit,
 }
 
-impl Summary {
-    /// Also returns the messages that `--resend` would send.
-    pub fn new(args: &args::Reconcile, outcome: Outcome) -> (Self, Missing) {
-        let unseen = outcome.unseen().clone();
-        let Outcome {
-            report,
-            mut missing,
-        } = outcome;
-        if args.undecided {
-            missing.include_undecided();
-        }
-        let mut summary = Self {
-            verdict: "",
-            report,
-            undecided: missing.undecided(),
-            before_start: unseen.before_start,
-            pruned: unseen.pruned_in_all(),
-            scheduled: unseen.scheduled,
-            absent_seqs: unseen.absent_seqs,
-            resent: args.resend.then_some(missing.count()),
-            dry_run: args.resend && args.consent.dry_run,
-            unseen,
-        };
-        summary.verdict = summary.found(args).word();
-        (summary, missing)
-    }
-
-    fn found(&self, args: &args::Reconcile) -> Found<'_> {
-        Found {
-            report: &self.report,
-            unseen: &self.unseen,
-            strict: args.fail_on_unknown,
-        }
-    }
-
-    /// Returns whether a resend leaves out undecided messages that fail the comparison.
-    fn leaves_undecided(&self, args: &args::Reconcile) -> bool {
-        self.undecided > 0 && !args.undecided && self.found(args).fails_on_undecided()
-    }
-
-    /// Returns the verdict with its numbers. It advises no option that was passed.
-    pub fn verdict_text(&self, args: &args::Reconcile) -> String {
-        let (found, is_left) = (self.found(args), self.leaves_undecided(args));
-        match (args.resend, self.report.verdict()) {
-            (_, Verdict::Unknown) if !found.fails_on_undecided() => found.text(),
-            (true, Verdict::Ill) if is_left => {
-                format!(
-                    "{}; problems were found. Hint: {}",
-                    found.numbers(),
-                    found.undecided_hint()
-                )
-            }
-            (true, Verdict::Ill | Verdict::Unknown) if !is_left => {
-                format!("{}; problems were found", found.numbers())
-            }
-            _ => found.text(),
-        }
-    }
-
-    /// Returns the exit status before a resend.
-    pub fn exit(&self, args: &args::Reconcile) -> Exit {
-        match self.found(args).verdict() {
-            Verdict::Well => Exit::Ok,
-            Verdict::Ill | Verdict::Unknown => Exit::Failed,
-        }
-    }
-
-    /// Records that `count` messages have the ID of another store's. A shared ledger has that ID
-    /// once, and does not show whose message it has.
-    pub fn record_shared_ids(&mut self, count: u64) {
-        self.verdict = "failed";
-        for &at in &self.unseen.shared_ledgers {
-            let ledger = &mut self.report.ledgers[at];
-            ledger.arrived = ledger.arrived.saturating_sub(count);
-        }
-    }
-
-    /// Records that `count` messages were queued, and returns the exit status. Retention may have
-    /// deleted some of them since the comparison.
-    pub fn record_resend(&mut self, args: &args::Reconcile, count: u64) -> Exit {
-        let is_repaired = self.resent.replace(count) <= Some(count)
-            && reconcile::resend_repairs(&self.report)
-            && !self.leaves_undecided(args)
-            && !self.unseen.has_dropped_partition
-            && !self.found(args).fails_on_pruned();
-        match is_repaired {
-            true => Exit::Ok,
-            false => Exit::Failed,
-        }
-    }
-}
-
-async fn finish(
-    args: &args::Reconcile,
-    admin: &dyn Admin,
-    mut summary: Summary,
-    missing: Missing,
-    settings: &Settings,
+/// A destination that nothing can be compared with, such as a webhook, does not fail the others.
+async fn every_destination(
+    args: &Reconcile,
+    names: Vec<String>,
+    compared: &Compared<'_>,
     output: Output,
 ) -> Result<Exit, Problem> {
-    if !output.json {
-        let text = text::report(summary.found(args), &summary.verdict_text(args));
-        output.emit(&summary, |_| hints::usable(&text, settings))?;
-    }
-    let mut exit = summary.exit(args);
-    if args.resend && !args.consent.dry_run && missing.count() > 0 {
-        let destination = &summary.report.destination;
-        if !args.consent.yes {
-            resend::confirm(missing.count(), destination, output)?;
+    let (mut endings, mut left_out): (Vec<Ending>, Vec<NotCompared>) = Default::default();
+    for name in names {
+        let one = Reconcile {
+            destination: Some(name.clone()),
+            ..args.clone()
+        };
+        match destination::reconcile(&one, compared, output).await {
+            Ok(ending) => {
+                let (word, sentence) = &ending.verdict;
+                output.text(&format!("\n{name}: {word}: {sentence}\n\n"))?;
+                endings.push(ending);
+            }
+            Err(Problem { exit, text }) => {
+                let printed = wrapped("note: ", &line(&format!("not compared: failed to {text}")));
+                output.text(&format!("destination   {name}\n{printed}\n"))?;
+                let is_excused = exit == Exit::Config && !args.fail_on_unknown;
+                left_out.push(NotCompared {
+                    destination: name,
+                    error: text,
+                    exit: if is_excused { Exit::Ok } else { exit },
+                });
+            }
         }
-        let count = reconcile::resend(admin, destination, missing, args.rate).await?;
-        exit = summary.record_resend(args, count);
     }
-    if output.json || summary.resent.is_some() {
-        let when = resend::when(admin).await;
-        output.emit(&summary, |summary| text::resent(summary, when))?;
-    }
-    let is_empty = summary.verdict == "ok" && summary.report.outbox.committed == 0;
-    Ok(match args.topic {
-        // Otherwise a mistyped topic would always pass.
-        Some(_) if is_empty => Exit::NotFound,
-        _ => exit,
-    })
+    let rank = |word: &str| {
+        ["ok", "unknown", "failed"]
+            .iter()
+            .position(|one| *one == word)
+    };
+    let Some(worst) = endings
+        .iter()
+        .rev()
+        .max_by_key(|one| (rank(one.verdict.0), one.next.is_some()))
+    else {
+        let first = left_out.remove(0);
+        let exit = if first.exit == Exit::Ok {
+            Exit::Config
+        } else {
+            first.exit
+        };
+        return Err(Problem::new(exit, first.error));
+    };
+    let verdict = match (worst.verdict.0, left_out.first()) {
+        ("ok", Some(one)) => (
+            "unknown",
+            format!("0 missing, but {} was not compared", one.destination),
+        ),
+        ("ok", None) => (
+            "ok",
+            format!("0 missing, at all {} destinations", endings.len()),
+        ),
+        (word, _) => (
+            word,
+            format!(
+                "{}, at {}",
+                worst.verdict.1, worst.summary.report.destination
+            ),
+        ),
+    };
+    let words = endings.iter().map(|one| one.summary.verdict);
+    let words = words.chain(left_out.first().map(|_| "unknown"));
+    let several = Several {
+        verdict: words.max_by_key(|word| rank(word)).unwrap_or("ok"),
+        destinations: endings.iter().map(|one| &one.summary).collect(),
+        not_compared: &left_out,
+    };
+    let printed = conclusion(&verdict, worst.next.as_ref(), compared.settings);
+    output.emit(&several, |_| printed.trim_start().to_owned())?;
+    let mut exits = endings
+        .iter()
+        .map(|one| one.exit)
+        .chain(left_out.iter().map(|one| one.exit));
+    let exit = exits.find(|exit| *exit != Exit::Ok).unwrap_or(Exit::Ok);
+    Ok(unless_mistyped(args, &several.destinations, exit))
 }

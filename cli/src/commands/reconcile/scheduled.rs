@@ -6,11 +6,11 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use outbox_core::{Admin, InboxAdmin, Reconciled, ReconciledRun, Store};
 use outbox_operations::reconcile;
-use outbox_reconcile::Unseen;
+use outbox_reconcile::Verdict;
 use outbox_relay::{Reconciler, Reconciling};
 use tokio::sync::watch;
 
-use super::{Compared, verdict};
+use super::{Compared, Found};
 use crate::args;
 use crate::config::{ReconcileSettings, Settings};
 use crate::exit::{Exit, Problem};
@@ -49,6 +49,8 @@ pub fn now(asked: &args::Reconcile, settings: &Settings) -> Result<args::Reconci
             fail_on_unknown: asked.fail_on_unknown || of.fail_on_unknown,
             full_scan: asked.full_scan || of.full_scan,
             html: asked.html.clone(),
+            missing_ids: asked.missing_ids.clone(),
+            wait: asked.wait,
             resend: asked.resend,
             undecided: asked.undecided,
             rate: asked.rate,
@@ -103,10 +105,12 @@ fn arguments(of: &ReconcileSettings, destination: &str) -> args::Reconcile {
         topic: of.topic.as_ref().map(|topic| topic.0.clone()),
         since: Moment::Ago(of.since.0),
         until: None,
-        broker: of.broker,
+        // Without an inbox, `consumer` has always selected only the broker.
+        broker: of.broker || (of.inbox.is_empty() && !of.consumer.is_empty()),
         inbox: of.inbox.iter().map(|url| url.expose().to_owned()).collect(),
         inbox_schema: of.inbox_schema.clone(),
-        consumer: of.consumer.clone(),
+        consumer: Vec::from_iter(of.consumer.iter().filter(|_| !of.inbox.is_empty()).cloned()),
+        start: of.start.iter().map(|start| start.0.clone()).collect(),
         ids: Vec::new(),
         id_column: None,
         time_column: None,
@@ -115,6 +119,8 @@ fn arguments(of: &ReconcileSettings, destination: &str) -> args::Reconcile {
         never_pruned: of.never_pruned,
         full_scan: of.full_scan,
         html: None,
+        missing_ids: None,
+        wait: None,
         resend: false,
         undecided: false,
         rate: None,
@@ -123,13 +129,14 @@ fn arguments(of: &ReconcileSettings, destination: &str) -> args::Reconcile {
 }
 
 impl Scheduled {
-    /// Returns the totals, and what was not seen.
-    async fn compare(&self) -> Result<(ReconciledRun, Unseen), Problem> {
+    /// Returns the totals, and why they do not show that every message has arrived, if that must
+    /// raise an alert.
+    async fn compare(&self) -> Result<(ReconciledRun, Option<Doubt>), Problem> {
         // That is the normal state of a store that has been idle for its whole retention.
         if reconcile::is_emptied(&*self.admin).await? {
             let mut run = ReconciledRun::default();
             run.found.at = chrono::Utc::now();
-            return Ok((run, Unseen::default()));
+            return Ok((run, None));
         }
         // JSON mode hides the progress bar.
         let output = Output { json: true };
@@ -142,11 +149,29 @@ impl Scheduled {
         };
         let outcome = compared.compare(&self.args, output).await?;
         let mut run = reconcile::totals(&outcome);
-        if self.args.fail_on_unknown {
-            run.undecided = outcome.missing.undecided();
+        let found = Found {
+            report: &outcome.report,
+            unseen: outcome.unseen(),
+            strict: self.args.fail_on_unknown,
+        };
+        if found.strict {
+            run.undecided = outcome.missing.undecided() + found.unseen.noted;
         }
-        Ok((run, outcome.unseen().clone()))
+        if found.passes() && found.verdict() == Verdict::Unknown {
+            let destination = &outcome.report.destination;
+            tracing::info!(destination, "reconciled: {}", found.summary(true));
+        }
+        let doubt = (run.is_well() && !found.passes()).then(|| Doubt {
+            text: found.summary(true),
+            keeps_last_result: found.unseen.has_dropped_partition,
+        });
+        Ok((run, doubt))
     }
+}
+
+struct Doubt {
+    text: String,
+    keeps_last_result: bool,
 }
 
 #[async_trait]
@@ -156,20 +181,14 @@ impl Reconciler for Scheduled {
     }
 
     async fn run(&self) -> Result<ReconciledRun, String> {
-        let (run, unseen) = self.compare().await.map_err(|problem| problem.text)?;
-        if unseen.has_dropped_partition && run.is_well() {
-            return Err(format!("compare every message: {}", verdict::DROPPED));
+        let (run, doubt) = self.compare().await.map_err(|problem| problem.text)?;
+        if !doubt.as_ref().is_some_and(|doubt| doubt.keeps_last_result) {
+            let destination = self.args.destination.as_deref().unwrap_or_default();
+            let recorded = reconcile::record_run(&*self.admin, destination, &run).await;
+            recorded.map_err(|error| error.to_string())?;
         }
-        let pruned = unseen.pruned_in_all();
-        let destination = self.args.destination.as_deref().unwrap_or_default();
-        let recorded = reconcile::record_run(&*self.admin, destination, &run).await;
-        recorded.map_err(|error| error.to_string())?;
-        if self.args.fail_on_unknown && pruned > 0 && run.is_well() {
-            return Err(format!(
-                "compare every message: {pruned} were pruned before they could be seen. Hint: \
-                 shorten `since`, or unset `fail_on_unknown`"
-            ));
-        }
-        Ok(run)
+        doubt.map_or(Ok(run), |doubt| {
+            Err(format!("compare every message: {}", doubt.text))
+        })
     }
 }

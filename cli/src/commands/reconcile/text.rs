@@ -1,47 +1,58 @@
 //! The report as text.
 
 use chrono::{DateTime, SecondsFormat, Utc};
-use outbox_reconcile::LedgerReport;
+use outbox_reconcile::{Finding, LedgerReport};
 
-use super::{Found, Summary};
-use crate::output::{line, table, thousands};
+use super::Found;
+use crate::output::{line, table, thousands, wrapped};
 
-pub(super) fn report(compared: Found<'_>, verdict: &str) -> String {
-    let (report, fates) = (
-        compared.report,
-        compared.outbox_counts().into_iter().skip(1),
-    );
-    let fates: Vec<_> = fates
-        .map(|(name, count)| format!("{} {name}", thousands(count)))
-        .collect();
+/// Returns all but the verdict. Counts that are zero are left out.
+pub(super) fn report(compared: Found<'_>, with_examples: bool) -> String {
+    let report = compared.report;
+    let fates = compared.outbox_counts().into_iter().skip(1);
+    let fates = fates.filter(|(_, count)| *count > 0);
+    let fates = Vec::from_iter(fates.map(|(name, count)| format!("{} {name}", thousands(count))));
     let mut text = format!(
-        "destination   {}\ncreated       {} to {}\ncommitted     {}: {}\n\n",
+        "destination   {}\ncreated       {} to {}\ncommitted     {}{}{}\n",
         report.destination,
         time(report.since),
         time(report.until),
         thousands(report.outbox.committed),
+        if fates.is_empty() { "" } else { ": " },
         fates.join(", "),
     );
-    let names = counts(&LedgerReport::default());
-    let names = names.map(|(name, _)| name.to_uppercase());
-    let mut table = table(std::iter::once("LEDGER".to_owned()).chain(names));
-    for ledger in &report.ledgers {
-        let counts = ledger.counts().map(|(_, count)| thousands(count));
-        table.add_row(std::iter::once(ledger.name.clone()).chain(counts));
-    }
-    text.push_str(&format!("{table}\n"));
-    text.extend(report.ledgers.iter().map(found));
+    text += &ledgers(&report.ledgers);
     text.extend(
         report
-            .notes
+            .ledgers
             .iter()
-            .map(|note| format!("\nnote: {}\n", line(note))),
+            .map(|ledger| found(ledger, with_examples)),
     );
-    let settled = time(report.settled_until);
-    text.push_str(&format!(
-        "\nverdict: {verdict} (messages sent after {settled} may still be under way)\n"
-    ));
+    for note in &report.notes {
+        text += &format!("\n{}", wrapped("note: ", &line(note)));
+    }
+    for hint in compared.hints() {
+        text += &format!("\n{}", wrapped("Hint: ", hint));
+    }
     text
+}
+
+pub(super) fn ledgers(ledgers: &[LedgerReport]) -> String {
+    let is_shown = |at: usize| at < 2 || ledgers.iter().any(|ledger| counts(ledger)[at].1 > 0);
+    let shown = |ledger: &LedgerReport| {
+        let all = counts(ledger).into_iter().enumerate();
+        all.filter_map(move |(at, count)| is_shown(at).then_some(count))
+    };
+    let names = shown(&LedgerReport::default()).map(|(name, _)| name.to_uppercase());
+    let mut table = table(std::iter::once("LEDGER".to_owned()).chain(names));
+    for ledger in ledgers {
+        let counts = shown(ledger).map(|(_, count)| thousands(count));
+        table.add_row(std::iter::once(ledger.name.clone()).chain(counts));
+    }
+    match ledgers.is_empty() {
+        true => String::new(),
+        false => format!("\n{table}\n"),
+    }
 }
 
 /// Returns a ledger's counts, with the names of their columns.
@@ -52,37 +63,38 @@ pub(super) fn counts(ledger: &LedgerReport) -> [(&'static str, u64); 8] {
     })
 }
 
-/// Returns the missing messages by topic, and examples of each kind of finding.
-fn found(ledger: &LedgerReport) -> String {
-    if ledger.examples.is_empty() {
-        return String::new();
-    }
-    let mut text = format!("\n{}\n", line(&ledger.name));
+/// Returns the missing messages by topic, and examples of each problem.
+fn found(ledger: &LedgerReport, with_examples: bool) -> String {
+    let mut text = String::new();
     for topic in &ledger.topics {
-        let missing = thousands(topic.missing);
-        text.push_str(&format!(
-            "  {missing} missing in topic {}\n",
+        text += &format!(
+            "  {} missing in topic {}\n",
+            thousands(topic.missing),
             line(&topic.topic)
-        ));
+        );
     }
-    for example in &ledger.examples {
-        let topic = example.topic.as_deref().map(line).unwrap_or_default();
-        let at = example.at.map(time).unwrap_or_default();
-        let finding = example.finding.as_str();
-        text.push_str(&format!("  {finding:<11} {}  {at}  {topic}\n", example.id));
+    for (finding, count) in [
+        (Finding::Missing, ledger.missing),
+        (Finding::Unexpected, ledger.unexpected),
+        (Finding::Dead, ledger.dead),
+    ] {
+        let examples = ledger.examples.iter().filter(|e| e.finding == finding);
+        let examples = Vec::from_iter(examples.filter(|_| with_examples));
+        for example in &examples {
+            let at = example.at.map(time).unwrap_or_default();
+            text += &format!("  {:<11} {}  {at}\n", finding.as_str(), example.id);
+        }
+        let rest = count.saturating_sub(examples.len() as u64);
+        if with_examples && rest > 0 && finding == Finding::Missing {
+            text += &format!(
+                "  and {} more; --missing-ids FILE lists them all\n",
+                thousands(rest)
+            );
+        }
     }
-    text
-}
-
-pub(super) fn resent(summary: &Summary, when: &str) -> String {
-    let messages = thousands(summary.resent.unwrap_or(0));
-    let destination = &summary.report.destination;
-    match (summary.dry_run, summary.resent) {
-        (_, Some(0)) => "nothing to resend".to_owned(),
-        (true, _) => format!("{messages} messages would be resent to {destination}"),
-        (false, _) => format!(
-            "queued {messages} messages for resend to {destination}; its relay sends them {when}"
-        ),
+    match text.is_empty() {
+        true => text,
+        false => format!("\n{}\n{text}", line(&ledger.name)),
     }
 }
 

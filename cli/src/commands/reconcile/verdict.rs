@@ -1,5 +1,6 @@
 //! The verdict of a reconciliation, with the numbers that it rests on.
 
+use outbox_operations::text::count;
 use outbox_reconcile::{LedgerReport, Report, Unseen, Verdict};
 
 use crate::output::{line, thousands};
@@ -9,34 +10,47 @@ use crate::output::{line, thousands};
 pub(super) struct Found<'a> {
     pub report: &'a Report,
     pub unseen: &'a Unseen,
-    /// A pruned message, or one from before a consumer's start, is enough for [`Verdict::Unknown`].
+    /// Whatever was not seen fails the command.
     pub strict: bool,
 }
 
 impl Found<'_> {
     pub fn verdict(self) -> Verdict {
-        match self.unseen.verdict(self.report) {
-            Verdict::Well if self.fails_on_pruned() || self.fails_on_undecided() => {
-                Verdict::Unknown
-            }
+        match self.unseen.full_verdict(self.report) {
+            Verdict::Well if self.strict && self.pruned() > 0 => Verdict::Unknown,
             verdict => verdict,
         }
     }
 
-    pub fn fails_on_pruned(self) -> bool {
-        self.strict && self.unseen.pruned_in_all() > 0
-    }
-
-    pub fn fails_on_undecided(self) -> bool {
-        self.strict && self.unseen.before_start > 0 || !self.unseen.excuses_undecided(self.report)
-    }
-
-    /// Returns what to do about the undecided messages.
-    pub fn undecided_hint(self) -> &'static str {
-        match self.unseen.before_start {
-            0 => UNDECIDED,
-            _ => BEFORE_START,
+    /// Returns whether the command exits with 0.
+    pub fn passes(self) -> bool {
+        match self.strict {
+            true => self.verdict() == Verdict::Well,
+            false => self.unseen.verdict(self.report) == Verdict::Well,
         }
+    }
+
+    /// Returns whether it would pass once the missing messages have arrived. With `with_undecided`,
+    /// the undecided ones arrive too.
+    pub fn passes_after_resend(self, with_undecided: bool) -> bool {
+        let unseen = self.unseen;
+        let undecided: u64 = unseen.selected(self.report).map(|l| l.unknown).sum();
+        let is_rest_excused = with_undecided || unseen.excuses_undecided(self.report);
+        let is_rest_seen = (with_undecided || undecided == 0) && unseen.noted + self.pruned() == 0;
+        !unseen.has_unrepairable(self.report)
+            && !unseen.has_dropped_partition
+            && if self.strict {
+                is_rest_seen
+            } else {
+                is_rest_excused
+            }
+    }
+
+    /// Returns the messages that the ledgers which were asked for have pruned.
+    pub fn pruned(self) -> u64 {
+        let all = self.unseen.pruned.iter().enumerate();
+        let selected = all.filter(|(at, _)| !self.unseen.added_ledgers.contains(at));
+        selected.map(|(_, count)| count).sum()
     }
 
     /// Returns the name of the verdict in text and JSON.
@@ -71,124 +85,103 @@ impl Found<'_> {
         sums
     }
 
-    /// Returns the verdict's name and [`Self::sums`].
-    pub fn numbers(self) -> String {
-        let show = |(name, count)| match (name, self.report.ledgers.len()) {
-            ("arrived", ledgers) if ledgers != 1 => {
-                format!("in {ledgers} ledgers {} {name}", thousands(count))
-            }
-            _ => format!("{} {name}", thousands(count)),
-        };
-        let sums: Vec<_> = self.sums().into_iter().map(show).collect();
-        format!("{}: {}", self.word(), sums.join(", "))
+    /// Returns how many messages some ledger misses. The slices count each once.
+    pub fn missing(self) -> u64 {
+        self.report.slices.iter().map(|slice| slice.missing).sum()
     }
 
-    /// Returns [`Self::numbers`], followed by [`Self::meaning`].
-    pub fn text(self) -> String {
-        format!("{}; {}", self.numbers(), self.meaning())
-    }
-
-    /// Returns what the numbers mean and what to do.
-    pub fn meaning(self) -> String {
-        let undecided = self
-            .report
-            .ledgers
-            .iter()
-            .filter(|ledger| ledger.unknown > 0 && self.fails_on_undecided());
-        let undecided: Vec<_> = undecided.map(|ledger| line(&ledger.name)).collect();
+    /// Returns the conclusion in one sentence, which claims no more than was compared.
+    pub fn sentence(self) -> String {
+        let committed = count(self.report.outbox.committed, "committed message");
+        let pending = self.pending();
         match self.verdict() {
-            Verdict::Well => self.success_text(),
-            Verdict::Ill => format!("problems were found. Hint: {}", self.hints()),
-            Verdict::Unknown if undecided.is_empty() && self.unseen.has_dropped_partition => {
-                DROPPED.to_owned()
+            Verdict::Ill => {
+                let more = [("unexpected", self.unexpected()), ("dead", self.dead())];
+                let more = more.into_iter().filter(|(_, count)| *count > 0);
+                let more =
+                    String::from_iter(more.map(|(name, n)| format!("{} {name}, ", thousands(n))));
+                format!(
+                    "{} missing, {more}of {committed}",
+                    thousands(self.missing())
+                )
             }
-            Verdict::Unknown if undecided.is_empty() => format!(
-                "{} were pruned before they could be seen. Hint: pass a later --since",
-                thousands(self.unseen.pruned_in_all())
-            ),
-            Verdict::Unknown => format!(
-                "{} were not found in {}, and nothing shows that they were pruned. Hint: {}",
-                thousands(self.sum(|ledger| ledger.unknown)),
-                undecided.join(", "),
-                self.undecided_hint()
-            ),
+            Verdict::Unknown => format!("0 missing, but {}", self.doubt()),
+            Verdict::Well if self.report.outbox.committed == 0 => {
+                "0 missing, because no message of this range is in the outbox".to_owned()
+            }
+            Verdict::Well if pending > 0 => {
+                format!(
+                    "0 missing, of {committed}, but {} not there yet",
+                    thousands(pending)
+                )
+            }
+            Verdict::Well => format!("0 missing, of {committed}"),
         }
     }
 
-    /// Claims no more than was compared.
-    fn success_text(self) -> String {
-        let (unseen, pending) = (self.unseen, self.pending());
-        let (pruned, absent) = (unseen.pruned_in_all(), unseen.absent_seqs);
-        let early = unseen.before_start;
-        let limits = [
-            (early > 0).then(|| format!("{} precede a consumer's first message", thousands(early))),
-            (pruned > 0).then(|| format!("{} were pruned, and not seen", thousands(pruned))),
-            (absent > 0).then(|| format!("{} seq(s) have no message", thousands(absent))),
-            (unseen.is_shortened).then(|| "the outbox no longer has the start of the range".into()),
+    /// Returns the main reason for [`Verdict::Unknown`].
+    pub fn doubt(self) -> String {
+        match self.unseen.doubts.as_slice() {
+            [] if self.pruned() > 0 => format!("{} were pruned", thousands(self.pruned())),
+            [] => "not every message was seen".to_owned(),
+            [only] => line(only),
+            [first, ..] => format!("{} (see the notes)", line(first)),
+        }
+    }
+
+    /// Returns what to do about the problems that no resend repairs. The notes have their own hints.
+    pub fn hints(self) -> Vec<&'static str> {
+        let hints = [
+            (self.dead(), "`outbox failures` shows why messages are dead"),
+            (
+                self.unexpected(),
+                "unexpected messages were never committed to this outbox, so check whether another \
+                 producer writes to these topics",
+            ),
         ];
-        let limits: Vec<String> = limits.into_iter().flatten().collect();
-        let claim = match (self.report.outbox.committed, limits.is_empty()) {
-            (0, true) => "nothing was committed, so nothing can be missing".to_owned(),
-            (0, false) => format!("nothing was compared: {}", limits.join("; ")),
-            (_, true) if pending > 0 => "nothing is missing so far".to_owned(),
-            (_, true) => "nothing is missing".to_owned(),
-            (_, false) => format!("no compared message is missing, but {}", limits.join("; ")),
-        };
-        match pending {
-            0 => claim,
-            _ => format!(
-                "{claim}; {} are still to be sent or applied, so compare again later",
-                thousands(pending)
-            ),
+        let hints = hints.into_iter().filter(|(count, _)| *count > 0);
+        hints.map(|(_, hint)| hint).collect()
+    }
+
+    /// Returns [`Self::sentence`] with its hints, for a place that shows no report.
+    pub fn summary(self, resends: bool) -> String {
+        let mut hints = Vec::from_iter((self.missing() > 0 && !resends).then_some(RESEND));
+        hints.extend(self.hints());
+        let notes = self
+            .report
+            .notes
+            .iter()
+            .filter(|_| self.verdict() == Verdict::Unknown);
+        hints.extend(
+            notes
+                .filter_map(|note| Some(note.split_once(". Hint: ")?.1))
+                .take(1),
+        );
+        match hints.is_empty() {
+            true => self.sentence(),
+            false => format!("{}. Hint: {}", self.sentence(), hints.join("; ")),
         }
     }
 
-    /// Returns the number of messages that are still to be sent or applied.
+    fn dead(self) -> u64 {
+        let letters = self.unseen.selected(self.report).map(|ledger| ledger.dead);
+        self.report.outbox.dead + letters.sum::<u64>()
+    }
+
+    fn unexpected(self) -> u64 {
+        self.sum(|ledger| ledger.unexpected)
+    }
+
+    /// Returns the number of messages that are still to be sent, or to be applied by the slowest
+    /// consumer.
     fn pending(self) -> u64 {
-        self.sum(|ledger| ledger.under_way) + self.report.outbox.waiting + self.unseen.scheduled
+        let under_way = self.report.ledgers.iter().map(|ledger| ledger.under_way);
+        under_way.max().unwrap_or(0) + self.report.outbox.waiting + self.unseen.scheduled
     }
 
     fn sum(self, count: fn(&LedgerReport) -> u64) -> u64 {
         self.report.ledgers.iter().map(count).sum()
     }
-
-    /// Returns the hint for each problem.
-    fn hints(self) -> String {
-        let hints = [
-            (
-                self.sum(|ledger| ledger.missing),
-                "repeat the command with --resend to resend the missing messages",
-            ),
-            (
-                self.report.outbox.dead,
-                "`outbox failures` shows why messages were not sent",
-            ),
-            (
-                self.sum(|ledger| ledger.dead),
-                "`outbox dead letters --groups --store URL`, with the inbox's URL, shows why a \
-                 consumer dead-lettered messages",
-            ),
-            (
-                self.sum(|ledger| ledger.unexpected),
-                "unexpected messages were never committed to this outbox, so check whether another \
-                 producer writes to these topics",
-            ),
-            (self.sum(|ledger| ledger.unknown), self.undecided_hint()),
-        ];
-        let hints = hints.iter().filter(|(count, _)| *count > 0);
-        let hints: Vec<_> = hints.map(|(_, cure)| *cure).collect();
-        hints.join("; ")
-    }
 }
 
-/// What to do about undecided messages.
-const UNDECIDED: &str = "--resend --undecided also resends the undecided messages, which \
-     a consumer applies twice if its inbox has pruned them";
-
-/// A resend would run the events that a new consumer was meant to skip.
-const BEFORE_START: &str = "if a consumer is new, pass a --since after its start. Pass --resend \
-     --undecided only if it must also apply the earlier messages";
-
-/// What a dropped partition means.
-pub(super) const DROPPED: &str = "a dropped partition may have held unsent messages of this range. \
-     Hint: run `outbox doctor`";
+const RESEND: &str = "repeat the command with --resend to resend the missing messages";

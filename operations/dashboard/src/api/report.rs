@@ -32,8 +32,8 @@ pub(crate) struct Report {
     slices: Vec<ReportSlice>,
 }
 
-/// `failed`: a message is missing, dead or unexpected. `unknown`: a message is undecided, or a
-/// partition of the outbox was dropped.
+/// `failed`: a message is missing, dead or unexpected. `unknown`: some messages were not seen, and
+/// the notes say why.
 #[derive(Clone, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 enum ReportVerdict {
@@ -105,7 +105,7 @@ impl Report {
             missing: slice.missing,
         });
         Self {
-            verdict: match unseen.verdict(&report) {
+            verdict: match unseen.full_verdict(&report) {
                 reconcile::Verdict::Well => ReportVerdict::Ok,
                 reconcile::Verdict::Ill => ReportVerdict::Failed,
                 reconcile::Verdict::Unknown => ReportVerdict::Unknown,

@@ -9,12 +9,14 @@ use outbox_core::Ledger;
 use super::Reconciliation;
 use crate::broker_log::BrokerLog;
 use crate::error::{ReconcileError, unreadable};
+use crate::expectation::{Expectation, Tracker};
 use crate::limits::NOTES_MAX;
 use crate::recheck::OpenLedger;
 use crate::report::LedgerReport;
 use crate::row::SightingRow;
+use crate::side::Side;
 use crate::sorter::Sorter;
-use crate::tally::{Side, micros};
+use crate::tally::micros;
 
 /// Reads `ledger` to its end.
 async fn sort(
@@ -73,9 +75,7 @@ impl Reconciliation {
         progress: impl Fn(u64),
     ) -> Result<(), ReconcileError> {
         let sorter = sort(name, inbox, true, progress).await?;
-        self.notes.push(format!(
-            "{name} may hold messages of other stores, so it was not checked for unexpected ones"
-        ));
+        self.note_shared(name);
         self.unseen.shared_ledgers.push(self.ledgers.len());
         self.add(name, false, inbox, sorter)
     }
@@ -113,7 +113,7 @@ impl Reconciliation {
         }
         log.match_any_time();
         self.read_records(name, &mut log, progress).await?;
-        self.keep(Box::new(log), true);
+        self.keep(Box::new(log), None, None);
         Ok(())
     }
 
@@ -126,21 +126,58 @@ impl Reconciliation {
         &mut self,
         name: &str,
         is_shared: bool,
-        mut inbox: Box<dyn Ledger>,
+        inbox: Box<dyn Ledger>,
         progress: impl Fn(u64),
     ) -> Result<(), ReconcileError> {
-        match is_shared {
-            true => self.read_shared_inbox(name, &mut *inbox, progress).await?,
-            false => self.read(name, false, &mut *inbox, progress).await?,
+        let expectation = Expectation {
+            consumer: Some(name.trim_start_matches("consumer ").to_owned()),
+            is_shared,
+            ..Expectation::default()
+        };
+        self.read_lagging(name, inbox, expectation, None, progress)
+            .await
+    }
+
+    /// Reads a consumer's inbox or a file, and keeps it for lookups. Without a `tracker`, only its
+    /// last message shows how far it has come.
+    ///
+    /// # Errors
+    /// Those of the ledger and the disk.
+    #[doc(hidden)]
+    pub async fn read_lagging(
+        &mut self,
+        name: &str,
+        mut ledger: Box<dyn Ledger>,
+        expectation: Expectation,
+        tracker: Option<Box<dyn Tracker>>,
+        progress: impl Fn(u64),
+    ) -> Result<(), ReconcileError> {
+        let Expectation {
+            is_added,
+            is_shared,
+            ..
+        } = expectation;
+        let sorter = sort(name, &mut *ledger, is_added || is_shared, progress).await?;
+        if is_shared {
+            self.unseen.shared_ledgers.push(self.ledgers.len());
         }
-        if !is_shared && !inbox.skipped().is_empty() {
+        if is_shared && !is_added {
+            self.note_shared(name);
+        } else if !is_added && !ledger.skipped().is_empty() {
             self.notes.push(format!(
                 "{name} was searched for unexpected messages only among the UUIDv7 IDs of this \
                  range. Hint: pass --full-scan to read the whole inbox"
             ));
         }
-        self.keep(inbox, false);
+        self.add(name, false, &*ledger, sorter)?;
+        self.keep(ledger, Some(expectation), tracker);
         Ok(())
+    }
+
+    fn note_shared(&mut self, name: &str) {
+        self.notes.push(format!(
+            "{name} may hold messages of other stores, so it was not checked for unexpected ones"
+        ));
     }
 
     /// Declares that the ledger that was read last is the destination's broker or queue. It need not
@@ -198,17 +235,28 @@ impl Reconciliation {
         Ok(())
     }
 
-    /// Keeps the ledger that was added last.
-    fn keep(&mut self, ledger: Box<dyn Ledger>, needs_keys: bool) {
+    /// Keeps the ledger that was added last. A broker has no `expectation`.
+    fn keep(
+        &mut self,
+        ledger: Box<dyn Ledger>,
+        expectation: Option<Expectation>,
+        tracker: Option<Box<dyn Tracker>>,
+    ) {
         let open_ledgers = self
             .open_ledgers
             .get_mut()
             .unwrap_or_else(PoisonError::into_inner);
         if let Some((side, open_ledger)) = self.tally.sides.last_mut().zip(open_ledgers.last_mut())
         {
-            (side.allows_lookups, side.skipped) = (true, ledger.skipped());
-            side.has_queue = ledger.has_queue();
-            *open_ledger = Some(OpenLedger { ledger, needs_keys });
+            side.allows_lookups = expectation.as_ref().is_none_or(|e| e.consumer.is_some());
+            (side.skipped, side.has_queue) = (ledger.skipped(), ledger.has_queue());
+            *open_ledger = Some(OpenLedger {
+                ledger,
+                needs_keys: expectation.is_none(),
+                tracker,
+                position: None,
+            });
+            side.expectation = expectation;
         }
     }
 

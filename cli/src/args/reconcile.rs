@@ -1,0 +1,103 @@
+//! The arguments of `outbox reconcile`.
+
+use std::path::PathBuf;
+
+use clap::{ArgGroup, Args};
+use outbox_core::TopicPattern;
+
+use super::Consent;
+use crate::config::value::Span;
+use crate::time::{ConsumerStart, Moment};
+
+/// `outbox reconcile`
+#[derive(Clone, Debug, Args)]
+#[command(group = ArgGroup::new("repair").multiple(true).args(["resend", "missing_ids"]))]
+pub struct Reconcile {
+    /// Destination to reconcile [default: all; one is needed to select a ledger or write a file]
+    #[arg(long, short)]
+    pub destination: Option<String>,
+    /// Only topics that match this pattern, such as 'shop.*'
+    #[arg(long, value_name = "PATTERN")]
+    pub topic: Option<TopicPattern>,
+    /// Run the `[[reconcile]]` comparison from the configuration now
+    #[arg(long, conflicts_with_all = ["topic", "since", "until", "broker", "inbox", "ids", "consumer", "start", "late", "never_pruned"])]
+    pub scheduled: bool,
+    /// Messages created since this time, such as 24h or 2026-01-31T12:00:00Z
+    #[arg(long, value_name = "TIME", default_value = "24h")]
+    pub since: Moment,
+    /// Messages created before this time [default: now]
+    #[arg(long, value_name = "TIME")]
+    pub until: Option<Moment>,
+    /// Compare with the destination's broker [default: the broker and every known consumer]
+    #[arg(long)]
+    pub broker: bool,
+    /// Compare with what consumers applied in this inbox (a URL as for --store, which may contain
+    /// {store}, or "own" for the store's database); may be repeated
+    #[arg(long, value_name = "URL")]
+    pub inbox: Vec<String>,
+    /// PostgreSQL schema of the inbox [default: the store's schema]
+    #[arg(long, value_name = "NAME", requires = "inbox")]
+    pub inbox_schema: Option<String>,
+    /// Compare with this consumer, on every topic; may be repeated [default with --inbox: all]
+    #[arg(long, value_name = "NAME")]
+    pub consumer: Vec<String>,
+    /// Where a consumer was meant to start, if that is not recorded: billing=beginning, or a time
+    /// such as billing=2026-01-31T12:00:00Z; may be repeated
+    #[arg(long, value_name = "CONSUMER=TIME")]
+    pub start: Vec<ConsumerStart>,
+    /// Compare with a file of IDs (CSV, JSON or one per line); - for stdin; may be repeated
+    #[arg(long, value_name = "FILE")]
+    pub ids: Vec<PathBuf>,
+    /// With --ids: the column or JSON field that holds the IDs [default: detected]
+    #[arg(
+        long,
+        visible_alias = "id-field",
+        value_name = "NAME",
+        requires = "ids"
+    )]
+    pub id_column: Option<String>,
+    /// With --ids: the column or JSON field that holds the arrival times [default: at]
+    #[arg(long, value_name = "NAME", requires = "ids")]
+    pub time_column: Option<String>,
+    /// Time allowed to apply a message: newer ones count as under way, slower ones as late
+    #[arg(long, value_name = "TIME", default_value = "5m")]
+    pub late: Span,
+    /// Assume that the ledgers were never pruned, so every absent message is missing
+    #[arg(long)]
+    pub never_pruned: bool,
+    /// Exit with status 1 for every verdict "unknown", and if a ledger has pruned a message
+    #[arg(long)]
+    pub fail_on_unknown: bool,
+    /// Read the whole broker and inbox, and not only the time range
+    #[arg(long)]
+    pub full_scan: bool,
+    /// Also write the report to this file as a self-contained HTML page
+    #[arg(long, value_name = "FILE")]
+    pub html: Option<PathBuf>,
+    /// Write the IDs of all missing messages to this file, for `resend --ids` and `rerun --ids`
+    #[arg(long, value_name = "FILE")]
+    pub missing_ids: Option<PathBuf>,
+    /// Resend the missing messages
+    #[arg(long)]
+    pub resend: bool,
+    /// With --resend: wait until the consumers have applied them, and compare again. It gives up
+    /// after TIME without progress [default: 1m]
+    #[arg(long, requires = "resend", value_name = "TIME", num_args = 0..=1, default_missing_value = "1m")]
+    pub wait: Option<Span>,
+    /// Also resend or list the undecided messages, which a consumer may apply twice
+    #[arg(long, requires = "repair")]
+    pub undecided: bool,
+    /// With --resend: maximum messages per second [default: unlimited; new messages have priority]
+    #[arg(long, requires = "resend", value_name = "MESSAGES", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    pub rate: Option<u32>,
+    /// How to go about it
+    #[command(flatten)]
+    pub consent: Consent,
+}
+
+impl Reconcile {
+    /// Returns whether no ledger is selected, so that all known ones are compared.
+    pub fn selects_nothing(&self) -> bool {
+        !self.broker && self.inbox.is_empty() && self.ids.is_empty() && self.consumer.is_empty()
+    }
+}
