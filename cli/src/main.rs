@@ -126,7 +126,7 @@ fn usage(error: &clap::Error) -> Exit {
         let _ = error.print();
         return Exit::Ok;
     }
-    match std::env::args().any(|argument| argument == "--json") {
+    match std::env::args_os().any(|argument| argument == "--json") {
         true => {
             let text = error.render().to_string();
             let text = text.trim_start_matches("error: ").trim_end();

@@ -6,7 +6,7 @@ use outbox_core::{Admin, AuditFilter, Decision};
 use serde::Serialize;
 
 use crate::Error;
-pub use crate::dead::detail::Detail;
+pub use crate::repair::detail::Detail;
 
 /// One page of [`list`].
 #[derive(Debug, Serialize)]

@@ -11,7 +11,7 @@ use outbox_core::{
 use serde::Serialize;
 use uuid::Uuid;
 
-use crate::dead::filter::PAGE_ROWS;
+use crate::repair::select::PAGE_ROWS;
 use crate::request::unknown;
 use crate::{Error, OnProgress, Requested, Stage};
 

@@ -110,23 +110,25 @@ pub struct Pause {
 pub struct Rerun {
     /// Consumer name
     pub consumer: String,
-    /// Message IDs. Or pass --since
+    /// Message IDs. Or pass --ids or --since
     #[arg(conflicts_with_all = ["since", "until", "event_type", "topic", "key"])]
     pub ids: Vec<Uuid>,
+    #[command(flatten)]
+    pub file: super::IdFile,
     /// All messages created since this time, such as 1h or 2026-01-31T12:00:00Z
-    #[arg(long, value_name = "TIME", required_unless_present = "ids")]
+    #[arg(long, value_name = "TIME", required_unless_present_any = ["ids", "ids_file"])]
     pub since: Option<Moment>,
     /// Only messages created before this time [default: now]
-    #[arg(long, value_name = "TIME")]
+    #[arg(long, value_name = "TIME", conflicts_with = "ids_file")]
     pub until: Option<Moment>,
     /// Only this event type, such as order.paid
-    #[arg(long = "type", value_name = "TYPE")]
+    #[arg(long = "type", value_name = "TYPE", conflicts_with = "ids_file")]
     pub event_type: Option<String>,
     /// Only topics that match this pattern
-    #[arg(long, value_name = "PATTERN")]
+    #[arg(long, value_name = "PATTERN", conflicts_with = "ids_file")]
     pub topic: Option<TopicPattern>,
     /// Only messages with this key
-    #[arg(long)]
+    #[arg(long, conflicts_with = "ids_file")]
     pub key: Option<String>,
     /// The destination that feeds the consumer, if several deliver a message differently
     #[arg(long, short)]

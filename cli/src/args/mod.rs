@@ -37,7 +37,7 @@ pub use init::{Destinations, Init};
 pub use lifecycle::{FailureFilter, FailureState, Failures, Lifecycle, Repair, Rerun};
 pub use log::{LogCommand, LogFind, LogTail};
 pub use migrate::Migrate;
-pub use operate::{Audit, Consent, Destination, Everywhere, Resend, Status, Unrouted};
+pub use operate::{Audit, Consent, Destination, Everywhere, IdFile, Resend, Status, Unrouted};
 pub use payload_limit::PayloadLimit;
 pub use protect::Protect;
 pub use reconcile::Reconcile;

@@ -154,17 +154,8 @@ pub struct Resend {
     /// Message IDs
     #[arg(required_unless_present_any = ["since", "cancel", "ids_file"], conflicts_with_all = ["since", "cancel"])]
     pub ids: Vec<Uuid>,
-    /// File of message IDs (CSV, JSON or one per line); - for stdin
-    #[arg(long = "ids", value_name = "FILE", conflicts_with_all = ["since", "cancel"])]
-    pub ids_file: Option<PathBuf>,
-    /// With --ids: the column or JSON field that holds the IDs [default: detected]
-    #[arg(
-        long,
-        visible_alias = "id-field",
-        value_name = "NAME",
-        requires = "ids_file"
-    )]
-    pub id_column: Option<String>,
+    #[command(flatten)]
+    pub file: IdFile,
     /// All messages created since this time, such as 1h or 2026-01-31T12:00:00Z
     #[arg(long, value_name = "TIME")]
     pub since: Option<Moment>,
@@ -185,11 +176,27 @@ pub struct Resend {
     #[arg(long, conflicts_with_all = ["cancel", "dry_run"])]
     pub wait: bool,
     /// Cancel every resend that the relay has not processed yet
-    #[arg(long, conflicts_with_all = ["since", "rate", "dry_run"])]
+    #[arg(long, conflicts_with_all = ["since", "rate", "dry_run", "ids_file"])]
     pub cancel: bool,
     /// How to go about it
     #[command(flatten)]
     pub consent: Consent,
+}
+
+/// A file of message IDs.
+#[derive(Debug, Args)]
+pub struct IdFile {
+    /// File of message IDs (CSV, JSON or one per line); - for stdin
+    #[arg(long = "ids", value_name = "FILE", conflicts_with = "since")]
+    pub ids_file: Option<PathBuf>,
+    /// With --ids: the column or JSON field that holds the IDs [default: detected]
+    #[arg(
+        long,
+        visible_alias = "id-field",
+        value_name = "NAME",
+        requires = "ids_file"
+    )]
+    pub id_column: Option<String>,
 }
 
 /// `outbox audit`

@@ -6,12 +6,11 @@ mod retrying;
 pub(super) mod show;
 
 use chrono::Utc;
-use outbox_core::{Admin, RequestAction, Selection};
+use outbox_core::{Admin, Selection};
 use outbox_operations::dead::trial::{self, TrialOptions};
 use outbox_operations::dead::{self, Filter, Messages};
 
 use super::lifecycle::notes;
-use super::resend::print_result;
 use super::{Opened, ask};
 use crate::args::{DeadFilter, DeadMessages, DeadResend, DeadSelection, FailedState};
 use crate::config::Settings;
@@ -23,22 +22,18 @@ use crate::time::between;
 /// Runs one of the sub-commands.
 pub(super) async fn run(command: &DeadMessages, opened: Opened<'_>) -> Result<Exit, Problem> {
     let (settings, admin, output) = (opened.settings, opened.admin, opened.output);
-    let request = |args, action| Box::pin(request(args, action, admin, output));
     let (selection, repair): (_, retrying::Repair<'_, Exit>) = match command {
         DeadMessages::List(args) => return show::list(args, opened).await,
         DeadMessages::Show { id } => return show::message(*id, opened).await,
         DeadMessages::Groups(args) => return show::groups(args, opened).await,
-        DeadMessages::Retry(args) => return retrying::retry(args, opened).await,
-        DeadMessages::Edit(args) => (&args.selection, Box::pin(edit::run(args, admin, output))),
-        DeadMessages::Resend(args) if args.trial => {
-            let trial = trial(args, admin, settings, output);
-            (&args.selection, Box::pin(trial))
+        DeadMessages::Resend(args) if args.trial => (
+            &args.selection,
+            Box::pin(trial(args, admin, settings, output)),
+        ),
+        DeadMessages::Edit(args) if args.trial || args.patch.is_none() => {
+            (&args.selection, Box::pin(edit::run(args, admin, output)))
         }
-        DeadMessages::Resend(DeadResend { selection, .. }) => {
-            (selection, request(selection, RequestAction::Resend))
-        }
-        DeadMessages::Discard(args) => (args, request(args, RequestAction::Discard)),
-        DeadMessages::Unblock(args) => (args, request(args, RequestAction::Unblock)),
+        _ => return planned::run(command, opened).await,
     };
     retrying::note_consumers(&selection.destination, opened).await;
     warn(command, &selection.ids, opened).await;
@@ -62,31 +57,11 @@ pub(super) async fn warn(command: &DeadMessages, ids: &[uuid::Uuid], opened: Ope
     if !ids.is_empty() && notes::warn_of_duplicates(opened.into(), name, &named).await {
         return;
     }
-    if let Ok(messages) = messages(args)
+    if let Ok(messages) = messages(args, ids)
         && let Ok(count) = dead::reordered(opened.admin, name, &messages).await
     {
         notes::warn_of_order(count, opened.output);
     }
-}
-
-async fn request(
-    args: &DeadSelection,
-    action: RequestAction,
-    admin: &dyn Admin,
-    output: Output,
-) -> Result<Exit, Problem> {
-    let destination = &args.destination;
-    let plan = dead::plan(admin, destination, action, &messages(args)?).await?;
-    if args.consent.dry_run {
-        return print_result(&plan.preview(admin).await?, admin, output).await;
-    }
-    if args.ids.is_empty() && action == RequestAction::Discard && !args.consent.yes {
-        let count = thousands(plan.preview(admin).await?.messages);
-        let doing = format!("discard {count} messages at {destination:?}");
-        let question = format!("Permanently discard {count} messages at {destination:?}?");
-        ask::confirm(&doing, &question, output)?;
-    }
-    print_result(&plan.execute(admin).await?, admin, output).await
 }
 
 async fn trial(
@@ -112,10 +87,28 @@ async fn trial(
     Ok(Exit::Ok)
 }
 
-fn messages(args: &DeadSelection) -> Result<Messages, Problem> {
-    Ok(match args.ids.is_empty() {
+/// Asks the user, unless the messages were named by id.
+fn confirm(
+    (verb, asks): (&str, &str),
+    count: u64,
+    args: &DeadSelection,
+    output: Output,
+) -> Result<(), Problem> {
+    if count == 0 || !args.ids.is_empty() || args.consent.yes {
+        return Ok(());
+    }
+    let what = format!("{} messages at {:?}", thousands(count), args.destination);
+    ask::confirm(
+        &format!("{verb} {what}"),
+        &format!("{asks} {what}?"),
+        output,
+    )
+}
+
+fn messages(args: &DeadSelection, ids: &[uuid::Uuid]) -> Result<Messages, Problem> {
+    Ok(match ids.is_empty() {
         true => Messages::Matching(matching(args)?),
-        false => Messages::Ids(args.ids.clone()),
+        false => Messages::Ids(ids.to_vec()),
     })
 }
 

@@ -7,7 +7,7 @@ mod text;
 
 use chrono::Utc;
 use outbox_broker_adapters::{Address, ConnectError, endpoint};
-use outbox_core::{Admin, InboxAdmin};
+use outbox_core::InboxAdmin;
 use outbox_operations::letters::redrive::{self, RedrivePlan, Redriven, Unqueued};
 use outbox_operations::letters::{self, Filter, ForgetPlan, Letters, Planned};
 use outbox_operations::locks::despite_locks;
@@ -27,48 +27,31 @@ use text::{human_letter, human_list, human_redriven};
 #[derive(Clone, Copy)]
 pub(super) struct Inbox<'a> {
     letters: &'a dyn InboxAdmin,
-    /// The store in the same database, for its audit log.
-    admin: Option<&'a dyn Admin>,
-    settings: &'a Settings,
-    output: Output,
-    all: Option<&'a Settings>,
+    /// Its store, if it has one, is for the audit log.
+    start: Start<'a>,
 }
 
 impl<'a> Inbox<'a> {
     pub fn of(opened: Opened<'a>) -> Result<Self, Problem> {
         let none = || Problem::new(Exit::Schema, "open the inbox: this store has none");
-        Ok(Self {
-            letters: opened.inbox.ok_or_else(none)?,
-            admin: Some(opened.admin),
-            settings: opened.settings,
-            output: opened.output,
-            all: opened.all,
-        })
+        let (letters, mut start) = (opened.inbox.ok_or_else(none)?, Start::from(opened));
+        start.admin = Some(opened.admin);
+        Ok(Self { letters, start })
     }
 
-    /// Describes the failures that an empty selection of dead letters would hide.
-    async fn others(self) -> String {
-        let start = Start {
-            settings: self.settings,
-            admin: self.admin,
-            inbox: Some(self.letters),
-            output: self.output,
-            all: self.all,
-        };
-        notes::anywhere(start).await
+    /// Awaits a read, and warns of a lock that blocks it.
+    async fn read<T>(self, read: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+        despite_locks(self.letters, read, |text| tracing::warn!("{text}")).await
     }
 
     async fn run(self, command: &args::Letters) -> Result<Exit, Problem> {
-        let (inbox, output) = (self.letters, self.output);
+        let (inbox, output) = (self.letters, self.start.output);
         let (selection, plan) = match command {
             args::Letters::List(args) => {
                 return list(args, self).await.map(|()| Exit::Ok);
             }
             args::Letters::Show { id } => {
-                let shown = despite_locks(inbox, letters::show(inbox, *id), |text| {
-                    tracing::warn!("{text}")
-                })
-                .await?;
+                let shown = self.read(letters::show(inbox, *id)).await?;
                 output.emit(&shown, human_letter)?;
                 return Ok(Exit::Ok);
             }
@@ -78,7 +61,7 @@ impl<'a> Inbox<'a> {
             } => (args, self.plan_forget(args).await?),
         };
         if plan.letters() == 0 {
-            let others = self.others().await;
+            let others = notes::anywhere(self.start).await;
             output
                 .note(format!("No dead letter matches. Nothing was changed\n{others}").trim_end());
         }
@@ -97,8 +80,8 @@ impl<'a> Inbox<'a> {
 
     pub async fn plan_redrive(self, args: &args::Redrive) -> Result<Plan, Problem> {
         let plan = redrive::plan(self.letters, &selected(&args.selection)).await?;
-        if !self.output.json {
-            notes::warn_of_order(plan.reordered(self.letters).await?, self.output);
+        if !self.start.output.json {
+            notes::warn_of_order(plan.reordered(self.letters).await?, self.start.output);
         }
         Ok(Plan::Redrive(plan, args.broker.clone()))
     }
@@ -141,11 +124,12 @@ impl Plan {
         match self {
             Self::Redrive(plan, broker) => redrive(plan, broker.as_deref(), inbox).await,
             Self::Forget(plan) => {
-                if let Some(admin) = inbox.admin {
+                if let Some(admin) = inbox.start.admin {
                     report_unaudited(plan.audit(inbox.letters, admin).await);
                 }
                 let forgotten = plan.execute(inbox.letters).await?;
-                (inbox.output).emit(&forgotten, |_| format!("deleted {count} dead letters"))?;
+                (inbox.start.output)
+                    .emit(&forgotten, |_| format!("deleted {count} dead letters"))?;
                 Ok(Exit::Ok)
             }
         }
@@ -166,14 +150,12 @@ pub async fn run(
         args::Letters::List(_) if !output.json => super::admin(settings).await.ok(),
         args::Letters::List(_) | args::Letters::Show { .. } => None,
     };
-    let inbox = Inbox {
-        letters,
+    let start = Start {
+        inbox: Some(letters),
         admin: admin.as_deref(),
-        settings,
-        output,
-        all: None,
+        ..Start::bare(settings, output)
     };
-    let exit = inbox.run(command).await?;
+    let exit = Inbox { letters, start }.run(command).await?;
     for (destination, database) in watching::delivered_to(settings) {
         output.note(&format!(
             "This left out the letters of destination {destination:?}, which are in another \
@@ -214,30 +196,35 @@ async fn list(args: &LettersList, at: Inbox<'_>) -> Result<(), Problem> {
     let (inbox, mut filter) = (at.letters, filter(&args.filter));
     filter.applied_since = args.all;
     let completed = async |text: String| match text.as_str() {
-        "none" => notes::with_others(text, &at.others().await, "no dead letter matches"),
+        "none" => notes::with_others(
+            text,
+            &notes::anywhere(at.start).await,
+            "no dead letter matches",
+        ),
         _ => text,
     };
     if args.groups {
-        let grouped = despite_locks(inbox, letters::groups(inbox, &filter), |text| {
-            tracing::warn!("{text}")
-        })
-        .await?;
+        let grouped = at.read(letters::groups(inbox, &filter)).await?;
         let act = "Hint: redrive one group with `outbox dead redrive --group GROUP`";
-        let text = completed(groups::human(&[&grouped], &hints::usable(act, at.settings))).await;
-        return at.output.emit(&grouped, |_| text);
+        let text = completed(groups::human(
+            &[&grouped],
+            &hints::usable(act, at.start.settings),
+        ))
+        .await;
+        return at.start.output.emit(&grouped, |_| text);
     }
     let listed = letters::list(inbox, &filter, args.after, args.limit as usize);
-    let listed = despite_locks(inbox, listed, |text| tracing::warn!("{text}")).await?;
+    let listed = at.read(listed).await?;
     let text = completed(human_list(&listed)).await;
-    at.output.emit(&listed, |_| text)
+    at.start.output.emit(&listed, |_| text)
 }
 
 async fn redrive(plan: RedrivePlan, broker: Option<&str>, at: Inbox<'_>) -> Result<Exit, Problem> {
-    let (inbox, settings, output) = (at.letters, at.settings, at.output);
+    let (inbox, settings, output) = (at.letters, at.start.settings, at.start.output);
     let given = broker.map(str::parse::<Address>);
     let given = given.transpose().map_err(|error| unopened(error.into()))?;
     let given = given.filter(|given| given.scheme() != "inbox");
-    if let Some(admin) = at.admin {
+    if let Some(admin) = at.start.admin {
         report_unaudited(plan.audit(inbox, admin, given.is_some()).await);
     }
     let (mut done, rest) = plan.enqueue(inbox, &output.bars()).await?;

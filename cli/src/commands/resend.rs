@@ -25,7 +25,7 @@ pub(super) async fn run(args: &args::Resend, opened: Opened<'_>) -> Result<Exit,
     if args.cancel {
         return cancel(destination, admin, output).await;
     }
-    let selection = selection(args, named_ids(args)?, Utc::now());
+    let selection = selection(args, named_ids(&args.ids, &args.file)?, Utc::now());
     let plan = resend::plan(admin, destination, selection.clone()).await?;
     notes::warn_of_resend(opened.into(), destination, &selection).await;
     if args.consent.dry_run {
@@ -67,17 +67,17 @@ pub(super) async fn execute(
 }
 
 /// Returns the IDs on the command line and in the file of `--ids`.
-pub(super) fn named_ids(args: &args::Resend) -> Result<Vec<Uuid>, Problem> {
-    let Some(path) = &args.ids_file else {
-        return Ok(args.ids.clone());
+pub(super) fn named_ids(named: &[Uuid], file: &args::IdFile) -> Result<Vec<Uuid>, Problem> {
+    let Some(path) = &file.ids_file else {
+        return Ok(named.to_vec());
     };
     let columns = IdColumns {
-        id: args.id_column.clone(),
+        id: file.id_column.clone(),
         time: None,
     };
     let invalid = |text| Problem::new(Exit::Input, format!("read the IDs in {text}"));
     let mut file = Ids::open_list(path, &columns).map_err(invalid)?;
-    let mut ids = BTreeSet::from_iter(args.ids.clone());
+    let mut ids = BTreeSet::from_iter(named.to_vec());
     loop {
         let page = file.read().map_err(invalid)?;
         if page.is_empty() {

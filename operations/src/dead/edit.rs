@@ -2,26 +2,21 @@
 
 use std::str::FromStr;
 
-use outbox_core::limits::PAYLOAD_BYTES_CEILING;
-use outbox_core::{Admin, Edit, Headers, MessageDetail, Seq};
+use outbox_core::{Admin, Edit, Headers, MessageDetail};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use super::detail::Tally;
 use super::filter::{Messages, picked, sampled};
 use super::numbers::{has_wrapper, unwrapped, wrapped};
 use super::patch::{Step, difference, patch};
 use crate::repair::Content;
+use crate::repair::destination::Destination;
+use crate::repair::detail::Tally;
+use crate::repair::watch::Selected;
 use crate::text::payload;
-use crate::{Error, OnProgress, Stage};
-
-/// The most messages that one transaction edits.
-const BATCH_MESSAGES: usize = 1_000;
-/// The approximate limit on payload bytes in one transaction.
-const BATCH_BYTES: usize = 8 * 1024 * 1024;
-/// Messages are read in parts that can have this many bytes of payload.
-pub(super) const READ_BYTES: usize = 100 << 20;
+use crate::{Error, OnProgress};
 
 /// The editable form of a message.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -95,7 +90,7 @@ impl Patch {
         self.steps.is_empty()
     }
 
-    pub(super) fn steps(&self) -> &[Step] {
+    pub(crate) fn steps(&self) -> &[Step] {
         &self.steps
     }
 }
@@ -103,14 +98,11 @@ impl Patch {
 /// A patch that applies to every selected message and has not been stored yet.
 #[derive(Debug)]
 pub struct EditPlan {
-    messages: Vec<Named>,
+    messages: Vec<Selected>,
     patch: Patch,
     preview: EditReport,
     tally: Tally,
 }
-
-/// A message's id, and its seq if that is known.
-type Named = (Uuid, Option<Seq>);
 
 /// Returns the ids that `messages` selects at `destination`.
 pub async fn select(
@@ -120,7 +112,10 @@ pub async fn select(
 ) -> Result<Vec<Uuid>, Error> {
     match messages {
         Messages::Ids(ids) => Ok(ids.clone()),
-        Messages::Matching(filter) => Ok(picked(admin, destination, filter, |row| row.id).await?.0),
+        Messages::Matching(filter) => {
+            let (picked, _) = picked(admin, destination, filter).await?;
+            Ok(picked.iter().map(|one| one.id).collect())
+        }
     }
 }
 
@@ -137,64 +132,35 @@ pub async fn plan(
     patch: Patch,
     progress: OnProgress<'_>,
 ) -> Result<EditPlan, Error> {
-    let (all, tally): (Vec<Named>, _) = match messages {
+    let (all, tally) = match messages {
         Messages::Ids(ids) => {
-            let named = ids.iter().map(|&id| (id, None)).collect();
+            let mut named = Vec::new();
+            for &id in ids {
+                named.push(Selected::without_record(&message(admin, id).await?));
+            }
+            named.sort_unstable_by_key(|one| one.seq);
+            named.dedup_by_key(|one| one.seq);
             (named, sampled(admin, destination, messages).await?)
         }
-        Messages::Matching(filter) => {
-            picked(admin, destination, filter, |row| (row.id, Some(row.seq))).await?
-        }
+        Messages::Matching(filter) => picked(admin, destination, filter).await?,
     };
-    let (mut named, mut preview, mut done) = (Vec::new(), EditReport::new(destination, 0), 0);
-    for part in all.chunks(READ_BYTES / payload_max(admin).await) {
-        for message in read(admin, part).await? {
-            let mut edits = message.edits.iter();
-            if edits.any(|edited| edited.destination == destination && edited.waits) {
-                preview.waiting += 1;
-            } else if is_editable(&message, destination) {
-                let edited = patched(&message, destination, &patch)?;
-                preview.example.get_or_insert(edited);
-                named.push((message.id, Some(message.seq)));
-            }
-            done += 1;
-            progress(Stage::Checking.at(done, all.len() as u64));
-        }
-    }
-    preview.messages = named.len() as u64;
-    preview.dry_run = true;
+    let at = Destination::new(admin, destination, &tally, None);
+    let checked = at.check(&all, &patch, progress).await?;
+    let first = checked.messages.first().zip(checked.change);
+    let preview = EditReport {
+        waiting: checked.waiting,
+        example: first
+            .map(|(one, (_, after))| Document::read(one.id, &after))
+            .transpose()?,
+        dry_run: true,
+        ..EditReport::new(destination, checked.messages.len() as u64)
+    };
     Ok(EditPlan {
-        messages: named,
+        messages: checked.messages,
         patch,
         preview: preview.unless_empty()?,
         tally,
     })
-}
-
-/// Reads messages by seq where possible, because a search for an id may read the message table.
-async fn read(admin: &dyn Admin, named: &[Named]) -> Result<Vec<MessageDetail>, Error> {
-    let seqs: Option<Vec<Seq>> = named.iter().map(|(_, seq)| *seq).collect();
-    if let Some((store, seqs)) = admin.inspect().zip(seqs) {
-        let stored = store.messages(&seqs, u32::MAX).await?;
-        return Ok(stored.into_iter().map(|message| message.detail).collect());
-    }
-    let mut messages = Vec::new();
-    for (id, _) in named {
-        messages.push(message(admin, *id).await?);
-    }
-    Ok(messages)
-}
-
-pub(super) fn is_editable(message: &MessageDetail, destination: &str) -> bool {
-    let state = super::state_at(message, destination);
-    matches!(state, "dead" | "expired" | "retrying")
-}
-
-/// Returns the store's payload limit. A role from before the limit cannot read it, and gets the
-/// default.
-pub(super) async fn payload_max(admin: &dyn Admin) -> usize {
-    let limit = admin.payload_limit().await;
-    limit.unwrap_or(outbox_core::limits::PAYLOAD_BYTES_MAX)
 }
 
 impl EditPlan {
@@ -209,29 +175,11 @@ impl EditPlan {
         admin: &dyn Admin,
         progress: OnProgress<'_>,
     ) -> Result<EditReport, Error> {
-        let audited = self.tally.audited(admin, Some(&self.patch));
-        let admin = audited.as_deref().unwrap_or(admin);
-        let destination = &self.preview.destination;
-        let (mut messages, mut batch, mut bytes) = (0, Vec::new(), 0);
-        let (total, mut done) = (self.messages.len() as u64, 0);
-        for part in self.messages.chunks(READ_BYTES / payload_max(admin).await) {
-            for message in read(admin, part).await? {
-                let edit = patched(&message, destination, &self.patch)?.into_edit(&message);
-                bytes += edit.payload.len();
-                batch.push(edit);
-                if batch.len() == BATCH_MESSAGES || bytes > BATCH_BYTES {
-                    messages += admin.edit(destination, &std::mem::take(&mut batch)).await?;
-                    bytes = 0;
-                }
-                done += 1;
-                progress(Stage::Editing.at(done, total));
-            }
-        }
-        if !batch.is_empty() {
-            messages += admin.edit(destination, &batch).await?;
-        }
+        let (name, never) = (&self.preview.destination, &CancellationToken::new());
+        let at = Destination::new(admin, name, &self.tally, Some(&self.patch));
+        let edited = at.edit(&self.messages, &self.patch, never, progress);
         let report = EditReport {
-            messages,
+            messages: edited.await?.1,
             dry_run: false,
             ..self.preview
         };
@@ -253,7 +201,7 @@ impl Draft {
         let message = message(admin, id).await?;
         Ok(Self {
             destination: destination.to_owned(),
-            document: Document::of(&message, destination)?,
+            document: Document::read(id, &Content::at(&message, destination))?,
             message,
         })
     }
@@ -274,10 +222,14 @@ impl Draft {
         }
         let one = Messages::Ids(vec![self.message.id]);
         let tally = sampled(admin, &self.destination, &one).await?;
-        let audited = tally.audited(admin, Some(&self.document.patch_to(&edited)));
-        let admin = audited.as_deref().unwrap_or(admin);
-        let edits = [edited.into_edit(&self.message)];
-        let messages = admin.edit(&self.destination, &edits).await?;
+        let patch = self.document.patch_to(&edited);
+        let at = Destination::new(admin, &self.destination, &tally, Some(&patch));
+        let edit = Edit {
+            seq: self.message.seq,
+            payload: bytes_of(&edited.payload, &self.message.payload).into(),
+            headers: edited.headers,
+        };
+        let messages = at.admin().edit(at.name, &[edit]).await?;
         EditReport::new(&self.destination, messages).unless_empty()
     }
 }
@@ -304,7 +256,7 @@ impl EditReport {
     }
 }
 
-async fn message(admin: &dyn Admin, id: Uuid) -> Result<MessageDetail, Error> {
+pub(crate) async fn message(admin: &dyn Admin, id: Uuid) -> Result<MessageDetail, Error> {
     let message = admin.message(id).await?;
     message.ok_or_else(|| cannot(id, "it does not exist, or is past its retention"))
 }
@@ -320,26 +272,8 @@ impl Document {
         Patch::new(difference("", &before, &after))
     }
 
-    fn into_edit(self, message: &MessageDetail) -> Edit {
-        Edit {
-            seq: message.seq,
-            payload: bytes_of(&self.payload, &message.payload).into(),
-            headers: self.headers,
-        }
-    }
-
-    /// Returns the content that the destination would receive now.
-    fn of(message: &MessageDetail, destination: &str) -> Result<Self, Error> {
-        let mut edits = message.edits.iter();
-        let edited = edits.find(|edited| edited.destination == destination);
-        let (bytes, headers) = match edited {
-            Some(edited) => (&edited.payload, &edited.headers),
-            None => (&message.payload, &message.headers),
-        };
-        Self::read(message.id, bytes, headers)
-    }
-
-    fn read(id: Uuid, bytes: &[u8], headers: &Headers) -> Result<Self, Error> {
+    fn read(id: Uuid, content: &Content) -> Result<Self, Error> {
+        let (bytes, headers) = (&content.payload[..], &content.headers);
         if has_wrapper(&payload(bytes)) {
             let text = "its payload has an object {\"$number\": …}, which an edit would turn into a \
                         number. Hint: enqueue a corrected message, and discard this one";
@@ -353,24 +287,14 @@ impl Document {
     }
 }
 
-fn patched(message: &MessageDetail, destination: &str, patch: &Patch) -> Result<Document, Error> {
-    patch_document(message.id, Document::of(message, destination)?, patch)
-}
-
 /// Applies `patch` to the content of the message `id`, and checks the result against the limits.
-pub(crate) fn apply(id: Uuid, before: &Content, patch: &Patch) -> Result<Content, Error> {
-    apply_within(id, before, patch, PAYLOAD_BYTES_CEILING)
-}
-
-/// Like [`apply`], for a store whose payload limit is `payload_max`.
-pub(super) fn apply_within(
+pub(crate) fn apply(
     id: Uuid,
     before: &Content,
     patch: &Patch,
     payload_max: usize,
 ) -> Result<Content, Error> {
-    let document = Document::read(id, &before.payload, &before.headers)?;
-    let after = patch_document(id, document, patch)?;
+    let after = patch_document(id, Document::read(id, before)?, patch)?;
     let edit = Edit {
         seq: 0,
         payload: bytes_of(&after.payload, &before.payload).into(),

@@ -7,9 +7,10 @@ use outbox_core::{Admin, DeliveryState, ExceptionRow};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::cause::{cause, group};
-use super::filter::{Filter, Matcher, RETRYING_GROUP};
+use super::Filter;
 use crate::Error;
+use crate::repair::cause::{cause, group};
+use crate::repair::select::{Facts, Failure, RETRYING_GROUP};
 
 /// The most groups. An operator cannot work through more, so further causes are only counted.
 const GROUPS_MAX: usize = 10_000;
@@ -23,17 +24,6 @@ pub enum Place {
     Destination(String),
     /// This consumer could not apply the record.
     Consumer(String),
-}
-
-/// A message or record that failed permanently.
-pub(crate) struct Failure {
-    pub place: Place,
-    pub topic: String,
-    pub error: String,
-    /// When it failed, if that was recorded.
-    pub at: Option<DateTime<Utc>>,
-    /// The id that repair commands take.
-    pub id: Value,
 }
 
 /// Failures that were counted, the most frequent cause first.
@@ -97,24 +87,22 @@ pub async fn groups(
     destination: Option<&str>,
     filter: &Filter,
 ) -> Result<Grouped, Error> {
-    let wanted = Matcher::new(filter)?;
     let (mut counter, mut untried) = (Counter::default(), BTreeMap::new());
     let mut take = |row: ExceptionRow| {
         if row.is_untried() {
             *untried.entry(row.destination).or_default() += 1;
             return;
         }
-        counter.count(Failure {
-            place: Place::Destination(row.destination),
-            topic: row.topic,
-            error: row.last_error.unwrap_or_default(),
-            // Every attempt changes the time of a retrying message's record.
-            at: match filter.is_retrying() {
-                true => Some(row.created_at),
-                false => row.updated_at,
-            },
-            id: json!(row.id),
-        });
+        let mut facts = row.facts();
+        // Every attempt changes the time of a retrying message's record.
+        if filter.is_retrying() {
+            facts.failed_at = facts.created_at;
+        }
+        counter.count(
+            Place::Destination(row.destination.clone()),
+            facts,
+            json!(row.id),
+        );
     };
     // One destination at a time, because stores index the records by destination.
     let destinations = match destination {
@@ -125,7 +113,7 @@ pub async fn groups(
         }
     };
     for destination in destinations {
-        wanted.each(admin, &destination, &mut take).await?;
+        filter.each_record(admin, &destination, &mut take).await?;
     }
     let mut grouped = Grouped {
         untried,
@@ -159,27 +147,28 @@ impl std::fmt::Display for Place {
 }
 
 impl Counter {
-    pub fn count(&mut self, failure: Failure) {
-        let cause = cause(&failure.error);
-        let name = group(failure.place.name(), &failure.topic, &cause);
+    /// `id` is what repair commands take.
+    pub fn count(&mut self, place: Place, failure: Facts<'_>, id: Value) {
+        let cause = cause(failure.error);
+        let name = group(place.name(), failure.topic, &cause);
         if self.groups.len() >= GROUPS_MAX && !self.groups.contains_key(&name) {
             self.others += 1;
             return;
         }
         let group = self.groups.entry(name.clone()).or_insert_with(|| Group {
             group: name,
-            place: failure.place,
+            place,
             state: None,
-            topic: failure.topic,
+            topic: failure.topic.to_owned(),
             cause,
             messages: 0,
-            first: failure.at,
-            last: failure.at,
-            example: json!({ "id": failure.id, "error": failure.error }),
+            first: failure.failed_at,
+            last: failure.failed_at,
+            example: json!({ "id": id, "error": failure.error }),
         });
         group.messages += 1;
-        group.first = group.first.min(failure.at);
-        group.last = group.last.max(failure.at);
+        group.first = group.first.min(failure.failed_at);
+        group.last = group.last.max(failure.failed_at);
     }
 
     pub fn grouped(self) -> Grouped {

@@ -5,14 +5,11 @@ pub mod repair;
 pub mod retry;
 pub mod trial;
 
-pub(crate) mod cause;
-pub(crate) mod detail;
-pub(crate) mod filter;
+mod filter;
 pub(crate) mod groups;
 mod numbers;
 pub(crate) mod order;
-mod patch;
-mod watch;
+pub(crate) mod patch;
 
 use chrono::{DateTime, Utc};
 use outbox_core::{
@@ -23,11 +20,15 @@ use serde::Serialize;
 use serde_json::Value;
 use uuid::Uuid;
 
+use crate::repair::destination::{Destination, Target};
+use crate::repair::detail::Tally;
+pub use crate::repair::select::{Filter, Page};
+use crate::repair::select::{Records, Source};
+use crate::repair::watch::seqs;
 use crate::request::unknown;
 use crate::text::payload;
 use crate::{Error, Requested};
-use detail::Tally;
-pub use filter::{Filter, Messages, Page, page};
+pub use filter::{Messages, page};
 pub use groups::{Group, Grouped, Place, groups};
 pub use order::reordered;
 
@@ -36,7 +37,7 @@ pub use order::reordered;
 pub struct RequestPlan {
     destination: String,
     action: RequestAction,
-    selection: Selection,
+    target: Target,
     unknown: Vec<Uuid>,
     tally: Tally,
 }
@@ -50,32 +51,31 @@ pub async fn plan(
     messages: &Messages,
 ) -> Result<RequestPlan, Error> {
     let mut tally = None;
-    let selection = match messages {
-        Messages::Ids(ids) if action == RequestAction::Resend => Selection::Ids(ids.clone()),
+    let target = match messages {
+        Messages::Ids(ids) if action == RequestAction::Resend => {
+            Target::Selected(Selection::Ids(ids.clone()))
+        }
         // A sent message can only be resent, so other actions skip it.
-        Messages::Ids(ids) => Selection::Open(ids.clone()),
-        Messages::Matching(filter) if filter.is_retrying() => {
-            let (seqs, causes) = filter::picked(admin, destination, filter, |row| row.seq).await?;
-            tally = Some(causes);
-            Selection::Seqs(seqs)
-        }
+        Messages::Ids(ids) => Target::Selected(Selection::Open(ids.clone())),
         // A discard must not include messages that die while the user is confirming it.
-        Messages::Matching(filter) if filter.needs_scan() || action == RequestAction::Discard => {
-            let (seqs, causes) = filter::picked(admin, destination, filter, |row| row.seq).await?;
+        Messages::Matching(filter)
+            if filter.is_retrying() || filter.needs_scan() || action == RequestAction::Discard =>
+        {
+            let (picked, causes) = filter::picked(admin, destination, filter).await?;
             tally = Some(causes);
-            Selection::Still(seqs)
+            Target::of(filter.is_retrying(), seqs(&picked))
         }
-        Messages::Matching(filter) => Selection::Dead {
+        Messages::Matching(filter) => Target::Selected(Selection::Dead {
             since: filter.since,
             until: filter.until,
             expired: filter.expired,
-        },
+        }),
     };
     Ok(RequestPlan {
         destination: destination.to_owned(),
         action,
-        unknown: unknown(admin, destination, &selection).await?,
-        selection,
+        unknown: unknown(admin, destination, &target.selection()).await?,
+        target,
         tally: match tally {
             Some(tally) => tally,
             None => filter::sampled(admin, destination, messages).await?,
@@ -89,7 +89,9 @@ impl RequestPlan {
     /// # Errors
     /// [`Error::NoMatch`] if there are none.
     pub async fn preview(&self, admin: &dyn Admin) -> Result<Requested, Error> {
-        let count = admin.count(&self.destination, &self.selection).await?;
+        let count = admin
+            .count(&self.destination, &self.target.selection())
+            .await?;
         Ok(Requested {
             dry_run: true,
             unknown: self.unknown.clone(),
@@ -102,16 +104,8 @@ impl RequestPlan {
     /// # Errors
     /// [`Error::NoMatch`] if it selects no message.
     pub async fn execute(self, admin: &dyn Admin) -> Result<Requested, Error> {
-        let audited = self.tally.audited(admin, None);
-        let (admin, name) = (audited.as_deref().unwrap_or(admin), &self.destination);
-        let messages = match (self.action, &self.selection) {
-            // Retrying messages, which the relay may deliver before it reads the request.
-            (RequestAction::Resend, Selection::Seqs(seqs)) if !seqs.is_empty() => {
-                admin.retry(name, seqs, None).await?;
-                seqs.len() as u64
-            }
-            _ => admin.request(name, self.action, &self.selection).await?,
-        };
+        let destination = Destination::new(admin, &self.destination, &self.tally, None);
+        let messages = destination.request(self.action, &self.target, None).await?;
         Ok(Requested {
             unknown: self.unknown,
             ..Requested::new(&self.destination, self.action, messages)?
@@ -200,21 +194,16 @@ pub async fn show(admin: &dyn Admin, id: Uuid) -> Result<Shown, Error> {
     let payload = payload(&message.payload);
     let edits = std::mem::take(&mut message.edits);
     let edits = edits.into_iter().map(ShownEdit::from).collect();
-    Ok(Shown {
-        failures: failures(&message, admin).await?,
-        message,
-        payload,
-        edits,
-    })
-}
-
-/// Returns a message's delivery records at all destinations.
-async fn failures(message: &MessageDetail, admin: &dyn Admin) -> Result<Vec<ExceptionRow>, Error> {
     let mut failures = Vec::new();
     for (destination, _) in &message.statuses {
         failures.extend(record(admin, destination, message.seq).await?);
     }
-    Ok(failures)
+    Ok(Shown {
+        failures,
+        message,
+        payload,
+        edits,
+    })
 }
 
 /// Returns the word for the state of `message` at `destination`.
@@ -239,15 +228,6 @@ pub(crate) async fn record(
     destination: &str,
     seq: Seq,
 ) -> Result<Option<ExceptionRow>, Error> {
-    let filter = ExceptionFilter {
-        destination: Some(destination.to_owned()),
-        state: None,
-        after: Some(ExceptionCursor {
-            seq: seq - 1,
-            destination: None,
-        }),
-        limit: 1,
-    };
-    let mut rows = admin.exceptions(&filter).await?.rows.into_iter();
-    Ok(rows.find(|row| row.seq == seq))
+    let (rows, _) = Records(admin, destination, None).after(seq - 1, 1).await?;
+    Ok(rows.into_iter().find(|row| row.seq == seq))
 }

@@ -16,7 +16,7 @@ const DEPTH_MAX: usize = 128;
 /// One step of a patch. Paths are JSON Pointers: `/payload/amount`, `/payload/lines/-`.
 #[derive(Clone, Debug, Deserialize, Serialize, PartialEq)]
 #[serde(tag = "op", rename_all = "lowercase")]
-pub(super) enum Step {
+pub(crate) enum Step {
     Add { path: String, value: Value },
     Remove { path: String },
     Replace { path: String, value: Value },

@@ -4,9 +4,12 @@ use outbox_core::{Admin, RequestAction, Seq, store_rules};
 use serde::Serialize;
 use uuid::Uuid;
 
-use super::detail::Tally;
-use super::filter::{Filter, Messages, picked, sampled};
+use super::Filter;
+use super::filter::{Messages, picked, sampled};
 use crate::Error;
+use crate::repair::destination::Destination;
+use crate::repair::detail::Tally;
+use crate::repair::watch;
 
 /// The result of a retry, or its preview.
 #[derive(Clone, Debug, Serialize)]
@@ -56,8 +59,8 @@ pub async fn plan(
                 retrying: true,
                 ..filter.clone()
             };
-            let (seqs, tally) = picked(admin, destination, &filter, |row| row.seq).await?;
-            (seqs, tally, messages.is_none())
+            let (picked, tally) = picked(admin, destination, &filter).await?;
+            (watch::seqs(&picked), tally, messages.is_none())
         }
     };
     let destination = destination.to_owned();
@@ -108,15 +111,10 @@ impl RetryPlan {
 
     /// Stores the request, and returns without waiting for the relay.
     pub async fn execute(self, admin: &dyn Admin) -> Result<Retried, Error> {
-        let audited = self.tally.audited(admin, None);
-        let admin = audited.as_deref().unwrap_or(admin);
-        let destination = &self.preview.destination;
-        if self.preview.entire_destination {
-            admin.retry(destination, &[], None).await?;
-        }
-        if !self.seqs.is_empty() {
-            admin.retry(destination, &self.seqs, None).await?;
-        }
+        let destination = Destination::new(admin, &self.preview.destination, &self.tally, None);
+        destination
+            .retry(self.preview.entire_destination, &self.seqs)
+            .await?;
         Ok(Retried {
             dry_run: false,
             ..self.preview

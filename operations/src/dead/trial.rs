@@ -1,21 +1,20 @@
-//! A trial resend: one message first. The others follow once it has arrived, slowly, and only for as long as the
-//! error does not return.
+//! A trial resend: one message first. The others follow once it has arrived, slowly, and only for
+//! as long as the error does not return.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use outbox_core::{Admin, DeliveryState, ExceptionRow, InboxAdmin, Selection};
+use outbox_core::{Admin, InboxAdmin};
 use serde::Serialize;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use super::detail::Tally;
-use super::filter::{Filter, picked};
-use super::watch::{Change, Selected, changes, refreshed, seqs};
+use super::Filter;
+use super::repair::{self, Origin, RepairPlan};
+use crate::repair::watch::{Selected, refreshed, seqs, still_unapplied};
+use crate::repair::{Action, Options};
 use crate::{Error, OnProgress, Stage, visits};
-
-/// The interval between polls of the store.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How a trial runs.
 #[derive(Clone)]
@@ -44,12 +43,7 @@ impl Default for TrialOptions {
 /// A trial that has not started yet.
 #[derive(Debug)]
 pub struct TrialPlan {
-    destination: String,
-    first: (Selected, Uuid),
-    /// By seq.
-    rest: Vec<Selected>,
-    is_retrying: bool,
-    tally: Tally,
+    plan: RepairPlan,
 }
 
 /// The result of a trial.
@@ -73,29 +67,23 @@ pub async fn plan(
     destination: &str,
     filter: &Filter,
 ) -> Result<TrialPlan, Error> {
-    let of = |row: &ExceptionRow| (Selected::of(row), row.id);
-    let (mut all, tally) = picked(admin, destination, filter, of).await?;
-    all.sort_by_key(|(one, _)| one.seq);
-    let destination = destination.to_owned();
-    let Some((first, rest)) = all.split_first() else {
-        return Err(Error::NothingToTry { destination });
-    };
-    Ok(TrialPlan {
-        destination,
-        first: *first,
-        rest: rest.iter().map(|(one, _)| *one).collect(),
-        is_retrying: filter.is_retrying(),
-        tally,
-    })
+    match repair::plan(admin, destination, filter, Action::Resend, &|_| {}).await {
+        Ok(mut plan) => {
+            plan.awaits_all = true;
+            Ok(TrialPlan { plan })
+        }
+        Err(Error::NoMatch { destination, .. }) => Err(Error::NothingToTry { destination }),
+        Err(error) => Err(error),
+    }
 }
 
 impl TrialPlan {
     /// Returns the result that a successful trial would have.
     pub fn preview(&self) -> Tried {
         Tried {
-            destination: self.destination.clone(),
-            trial: self.first.1,
-            messages: 1 + self.rest.len() as u64,
+            destination: self.plan.destination.clone(),
+            trial: self.plan.messages[0].id,
+            messages: self.plan.messages.len() as u64,
         }
     }
 
@@ -110,27 +98,10 @@ impl TrialPlan {
         options: &TrialOptions,
         progress: OnProgress<'_>,
     ) -> Result<Tried, Error> {
-        let audited = self.tally.audited(admin, None);
-        let admin = audited.as_deref().unwrap_or(admin);
-        let options = &TrialOptions {
-            timeout: options.timeout + visits::delay(admin).await?,
-            ..options.clone()
-        };
-        let deadline = self.send_first(admin, options).await?;
-        let others = self.send_rest(admin, options, deadline, progress).await?;
-        Ok(Tried {
-            messages: 1 + others,
-            ..self.preview()
-        })
-    }
-
-    /// Returns the deadline that the first message had.
-    async fn send_first(
-        &self,
-        admin: &dyn Admin,
-        options: &TrialOptions,
-    ) -> Result<Instant, Error> {
-        let (destination, id) = (self.destination.clone(), self.first.1);
+        let (destination, (first, rest)) = (
+            self.plan.destination.clone(),
+            self.plan.messages.split_at(1),
+        );
         // A failed trial cancels its resends, which must not cancel another operator's.
         let others = admin.resends(&destination).await?;
         if others > 0 {
@@ -139,126 +110,65 @@ impl TrialPlan {
                 others,
             });
         }
-        let (trial, _) = self.request(admin, &[self.first.0], None).await?;
-        let deadline = Instant::now() + options.timeout;
-        if arrived(&trial, &destination, admin, |_| deadline).await? > 0 {
+        let deadline = Instant::now() + options.timeout + visits::delay(admin).await?;
+        let mut how = Options {
+            timeout: options.timeout,
+            try_first: true,
+            rate: None,
+        };
+        let id = first[0].id;
+        if self.send(admin, first, &how, &|_| {}).await?.0? == 0 {
             return Err(Error::TrialDiscarded { destination, id });
         }
         if let Some((inbox, consumer)) = &options.applied_by {
-            applied(&**inbox, consumer, id, deadline).await?;
+            while still_unapplied(&**inbox, consumer, id, deadline).await? {}
         }
-        Ok(deadline)
+        how.rate = Some(options.rate);
+        let (sent, cancelled) = self.send(admin, rest, &how, progress).await?;
+        let messages = match sent.map_err(Box::new) {
+            Ok(sent) => 1 + sent,
+            Err(cause) => {
+                let left = cancelled + admin.take_back(&destination, &seqs(rest)).await?;
+                return Err(Error::TrialStopped { cause, left });
+            }
+        };
+        Ok(Tried {
+            messages,
+            ..self.preview()
+        })
     }
 
-    /// Returns how many were delivered.
-    async fn send_rest(
+    /// Returns how many of `part` were delivered, or why that stopped, and how many were not sent.
+    async fn send(
         &self,
         admin: &dyn Admin,
-        options: &TrialOptions,
-        mut deadline: Instant,
+        part: &[Selected],
+        how: &Options,
         progress: OnProgress<'_>,
-    ) -> Result<u64, Error> {
-        let destination = &self.destination;
-        let (rest, asked) = self.request(admin, &self.rest, Some(options.rate)).await?;
-        let mut before = usize::MAX;
-        // Each delivery extends the deadline.
-        let moves = |left: usize| {
-            progress(Stage::Sending.at((rest.len() - left) as u64, rest.len() as u64));
-            if left < before {
-                (before, deadline) = (left, Instant::now() + options.timeout);
-            }
-            deadline
-        };
-        match arrived(&rest, destination, admin, moves).await {
-            Ok(given_up) => Ok(asked.saturating_sub(given_up)),
-            Err(cause) => Err(Error::TrialStopped {
-                cause: Box::new(cause),
-                left: admin.take_back(destination, &seqs(&rest)).await?,
-            }),
-        }
-    }
-
-    /// Requests `messages`. Returns those to wait for, and how many will count as sent.
-    async fn request(
-        &self,
-        admin: &dyn Admin,
-        messages: &[Selected],
-        rate: Option<u32>,
-    ) -> Result<(Vec<Selected>, u64), Error> {
-        let (name, mut messages) = (&self.destination, messages.to_vec());
-        if !self.is_retrying {
-            let dead = Selection::Still(seqs(&messages));
-            return Ok((messages, admin.resend(name, &dead, rate).await?));
-        }
+    ) -> Result<(Result<u64, Error>, u64), Error> {
+        let (destination, never) = (self.plan.destination.clone(), CancellationToken::new());
         // The relay has continued to try them, and only what fails from now on stops the trial.
-        for now in refreshed(admin, name, &messages).await? {
-            if let Ok(at) = messages.binary_search_by_key(&now.seq, |one| one.seq) {
-                messages[at] = now;
-            }
-        }
-        if !messages.is_empty() {
-            admin.retry(name, &seqs(&messages), rate).await?;
-        }
-        let count = messages.len() as u64;
-        Ok((messages, count))
-    }
-}
-
-/// Waits until every message of `all`, which is sorted by seq, is sent or discarded. Returns the
-/// number of discarded ones. `deadline` receives the number that are left.
-async fn arrived(
-    all: &[Selected],
-    destination: &str,
-    admin: &dyn Admin,
-    mut deadline: impl FnMut(usize) -> Instant,
-) -> Result<u64, Error> {
-    let mut is_first = true;
-    loop {
-        let (mut left, mut given_up, mut again) = (0, 0, None);
-        let take = |row: ExceptionRow, change| {
-            if row.state == DeliveryState::Discarded {
-                given_up += 1;
-                return;
-            }
-            left += 1;
-            if change == Change::FailedAgain {
-                again.get_or_insert(row);
-            }
+        let left = match self.plan.origin {
+            Origin::Retrying => refreshed(admin, &destination, part).await?,
+            _ => part.to_vec(),
         };
-        changes(admin, destination, all, take).await?;
-        if let Some(row) = again {
-            return Err(Error::FailedAgain {
-                destination: destination.to_owned(),
-                id: row.id,
-                last_error: row.last_error.unwrap_or_default(),
-            });
-        }
-        if left == 0 {
-            return Ok(given_up);
-        }
-        if !std::mem::take(&mut is_first) && deadline(left) <= Instant::now() {
-            return Err(Error::Stalled {
-                destination: destination.to_owned(),
-                left: left as u64,
-            });
-        }
-        sleep(POLL_INTERVAL).await;
+        let run = self
+            .plan
+            .run(admin, (&left, Stage::Sending), how, &never, progress);
+        let seen = match run.await {
+            Err(Error::RelayIdle { left, .. }) => {
+                return Ok((Err(Error::Stalled { destination, left }), 0));
+            }
+            seen => seen?.unwrap_or_default(),
+        };
+        let sent = match seen.failure {
+            None => Ok(part.len() as u64 - seen.untouched),
+            Some((id, last_error)) => Err(Error::FailedAgain {
+                destination,
+                id: id.unwrap_or_default(),
+                last_error,
+            }),
+        };
+        Ok((sent, seen.untouched))
     }
-}
-
-/// Waits until a consumer has applied the message.
-async fn applied(
-    inbox: &dyn InboxAdmin,
-    consumer: &str,
-    id: Uuid,
-    deadline: Instant,
-) -> Result<(), Error> {
-    while !inbox.has_applied(consumer, id).await? {
-        if Instant::now() >= deadline {
-            let consumer = consumer.to_owned();
-            return Err(Error::NotApplied { consumer, id });
-        }
-        sleep(POLL_INTERVAL).await;
-    }
-    Ok(())
 }

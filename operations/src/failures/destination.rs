@@ -2,12 +2,13 @@
 
 use std::collections::HashMap;
 
-use outbox_core::{Admin, DeliveryState, ExceptionFilter, ExceptionRow, MessageState, Seq};
+use outbox_core::{Admin, DeliveryState, ExceptionRow, MessageState, Seq};
 use uuid::Uuid;
 
 use super::entry::event_type;
 use super::{Entry, LISTED_MAX, PAGE_ROWS};
 use crate::dead::order::{is_ordered, is_overtaken};
+use crate::repair::select::{Records, Source};
 use crate::{Error, dead};
 
 /// What the other records of a destination add to one message.
@@ -25,9 +26,9 @@ pub(super) async fn failing(
 ) -> Result<(Vec<Entry>, bool), Error> {
     let (mut rows, mut has_more) = (Vec::new(), false);
     for state in [DeliveryState::Dead, DeliveryState::Retrying] {
-        let listed = records(admin, name, state, limit).await?;
-        has_more |= listed.next.is_some();
-        rows.extend(listed.exceptions);
+        let first = Records(admin, name, Some(state)).first(limit).await?;
+        has_more |= first.len() > limit;
+        rows.extend(first.into_iter().take(limit));
     }
     if rows.is_empty() {
         return Ok((Vec::new(), false));
@@ -65,21 +66,6 @@ pub(super) async fn find(admin: &dyn Admin, name: &str, ids: &[Uuid]) -> Result<
         });
     }
     Ok(entries)
-}
-
-async fn records(
-    admin: &dyn Admin,
-    name: &str,
-    state: DeliveryState,
-    limit: usize,
-) -> Result<dead::Listed, Error> {
-    let filter = ExceptionFilter {
-        destination: Some(name.to_owned()),
-        state: Some(state),
-        after: None,
-        limit,
-    };
-    dead::list(admin, &filter).await
 }
 
 /// A delivery record has no headers.
@@ -120,9 +106,9 @@ fn in_state(word: &str) -> Entry {
 
 impl Keys {
     async fn read(admin: &dyn Admin, name: &str) -> Result<Self, Error> {
-        let listed = records(admin, name, DeliveryState::Parked, LISTED_MAX).await?;
+        let records = Records(admin, name, Some(DeliveryState::Parked));
         let mut parked = HashMap::new();
-        for row in listed.exceptions {
+        for row in records.first(LISTED_MAX - 1).await? {
             *parked.entry((row.topic, row.key)).or_default() += 1;
         }
         let is_ordered = is_ordered(admin, name).await?;

@@ -6,7 +6,8 @@ use serde::Serialize;
 use uuid::Uuid;
 
 use crate::dead::Place;
-use crate::dead::cause::{cause, group};
+use crate::repair::cause::{cause, group};
+use crate::repair::select::{self, Facts, Failure};
 
 /// One message at one site. The key, the error and the trace can hold users' data.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -98,15 +99,39 @@ pub struct Filter {
 }
 
 impl Filter {
-    pub(super) fn matches(&self, place: &Place, entry: &Entry) -> bool {
-        let error = entry.error.as_deref().unwrap_or_default();
-        entry.is_failing()
-            && self.state.is_none_or(|state| state == entry.state)
-            && self.topic.as_ref().is_none_or(|t| t.matches(&entry.topic))
-            && (self.event_type.as_ref()).is_none_or(|name| *name == entry.event_type)
-            && (self.key.is_none() || self.key == entry.key)
-            && (self.store.is_none() || self.store == entry.store)
-            && self.error.as_ref().is_none_or(|text| error.contains(text))
-            && (self.group.as_ref()).is_none_or(|name| *name == entry.group(place))
+    pub(super) fn apply(&self, place: &Place, entries: &mut Vec<Entry>) {
+        let is = |wanted: Option<&str>, found: Option<&str>| {
+            wanted.is_none_or(|w| !w.is_empty() && Some(w) == found)
+        };
+        let shared = select::Filter {
+            group: self.group.clone(),
+            topic: self.topic.clone(),
+            key: self.key.clone(),
+            error: self.error.clone(),
+            ..select::Filter::default()
+        };
+        entries.retain(|entry| {
+            entry.is_failing()
+                && self.state.is_none_or(|state| state == entry.state)
+                && is(self.event_type.as_deref(), Some(&*entry.event_type))
+                && is(self.store.as_deref(), entry.store.as_deref())
+                && shared.matches(&(place, entry), None)
+        });
+    }
+}
+
+impl Failure for (&Place, &Entry) {
+    fn facts(&self) -> Facts<'_> {
+        let entry = self.1;
+        Facts {
+            topic: &entry.topic,
+            key: entry.key.as_deref(),
+            error: entry.error.as_deref().unwrap_or_default(),
+            ..Facts::default()
+        }
+    }
+
+    fn is_in_group(&self, name: &str) -> bool {
+        name == self.1.group(self.0)
     }
 }

@@ -68,7 +68,7 @@ pub async fn read(site: Site<'_>, filter: &Filter) -> Result<Failing, Error> {
         Site::Consumer(inbox, name) => consumer::failing(inbox, name).await?,
     };
     let place = site.place();
-    messages.retain(|entry| filter.matches(&place, entry));
+    filter.apply(&place, &mut messages);
     messages.sort_by_key(|entry| (entry.seq, entry.id, entry.letter));
     Ok(Failing {
         place,
@@ -109,22 +109,12 @@ pub async fn set_paused(
             }
             // An inbox without a queue, or a login without the role, fails before the audit.
             inbox.retry_now(name, &[]).await?;
-            record(audit, if paused { "pause" } else { "resume" }, name, 0).await?;
+            if let Some(admin) = audit {
+                let action = if paused { "pause" } else { "resume" };
+                let store = crate::inspect(admin)?;
+                store.audit_letters(action, name, 0).await?;
+            }
             Ok(inbox.set_paused(name, paused).await?)
         }
     }
-}
-
-/// Comes before a change, because the inbox may be in another database.
-async fn record(
-    audit: Option<&dyn Admin>,
-    action: &'static str,
-    consumer: &str,
-    messages: u64,
-) -> Result<(), Error> {
-    if let Some(admin) = audit {
-        let store = crate::inspect(admin)?;
-        store.audit_letters(action, consumer, messages).await?;
-    }
-    Ok(())
 }

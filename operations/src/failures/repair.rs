@@ -11,10 +11,11 @@ use serde::Serialize;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use super::{Entry, Filter, PAGE_ROWS, Site, consumer, destination, find, record};
-use crate::dead::detail::Tally;
+use super::{Entry, Filter, PAGE_ROWS, Site, consumer, destination, find};
 use crate::letters::repair::{delete, redrive};
 use crate::repair::Repaired;
+use crate::repair::destination::{Destination, Target};
+use crate::repair::detail::Tally;
 use crate::{Error, OnProgress, Stage};
 
 /// What a repair does.
@@ -126,8 +127,7 @@ async fn matching(site: Site<'_>, verb: Verb, filter: &Filter) -> Result<Vec<Ent
         }
         Site::Consumer(inbox, name) => consumer::all_failing(inbox, name).await?,
     };
-    let place = site.place();
-    entries.retain(|entry| filter.matches(&place, entry));
+    filter.apply(&site.place(), &mut entries);
     // No target has rejected these, so a discard must name their group or their state.
     if verb == Verb::Discard && filter.group.is_none() && filter.state.is_none() {
         entries.retain(|entry| entry.error.as_deref() != Some(WAITING_FOR_TARGET));
@@ -190,9 +190,9 @@ impl Plan {
         }
         match site {
             Site::Destination(admin, name) => {
-                let audited = tally.audited(admin, None);
-                let admin = audited.as_deref().unwrap_or(admin);
-                result.queued = self.request(admin, name).await?;
+                result.queued = self
+                    .request(&Destination::new(admin, name, &tally, None))
+                    .await?;
             }
             Site::Consumer(..) if total == 0 => {}
             Site::Consumer(inbox, name) => {
@@ -200,9 +200,11 @@ impl Plan {
                     // No letter has this id. A login that may delete none fails before the audit.
                     inbox.remove_dead_letter(0).await?;
                 }
-                let audited = audit.and_then(|admin| tally.audited(admin, None));
-                let audit = audited.as_deref().or(audit);
-                record(audit, self.verb.as_str(), name, total).await?;
+                if let Some(admin) = audit {
+                    tally
+                        .record(admin, self.verb.as_str(), name, total as usize, None)
+                        .await?;
+                }
                 // The live ones come first, because they may be about to die.
                 for part in self.live.chunks(PAGE_ROWS).chain(self.dead.chunks(1)) {
                     if stop.is_cancelled() {
@@ -218,28 +220,18 @@ impl Plan {
     }
 
     /// Stores the requests for the relay, and returns how many messages they name.
-    async fn request(&self, admin: &dyn Admin, name: &str) -> Result<u64, Error> {
+    async fn request(&self, at: &Destination<'_>) -> Result<u64, Error> {
         let seqs = |all: &[Entry]| -> Vec<Seq> { all.iter().filter_map(|one| one.seq).collect() };
         let (dead, live) = (seqs(&self.dead), seqs(&self.live));
-        if self.preview.ends_backoff {
-            admin.retry(name, &[], None).await?;
-        }
-        let action = match self.verb {
-            Verb::Retry => RequestAction::Resend,
-            Verb::Discard => RequestAction::Discard,
-        };
-        let mut count = live.len() as u64;
-        match self.verb {
-            _ if live.is_empty() => {}
-            Verb::Retry => admin.retry(name, &live, None).await?,
-            Verb::Discard => {
-                let live = outbox_core::Selection::Seqs(live);
-                count = admin.request(name, action, &live).await?;
-            }
+        let (mut action, mut count) = (RequestAction::Discard, live.len() as u64);
+        if self.verb == Verb::Retry {
+            action = RequestAction::Resend;
+            at.retry(self.preview.ends_backoff, &live).await?;
+        } else if !live.is_empty() {
+            count = at.request(action, &Target::Retrying(live), None).await?;
         }
         if !dead.is_empty() {
-            let dead = outbox_core::Selection::Still(dead);
-            count += admin.request(name, action, &dead).await?;
+            count += at.request(action, &Target::of(false, dead), None).await?;
         }
         Ok(count)
     }

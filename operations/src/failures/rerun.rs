@@ -9,9 +9,9 @@ use outbox_core::{
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use super::PAGE_ROWS;
 use super::entry::event_type;
 use super::repair::Preview;
-use super::{PAGE_ROWS, record};
 use crate::repair::Repaired;
 use crate::search::{Query, search};
 use crate::{Error, OnProgress, Stage};
@@ -79,7 +79,7 @@ pub async fn sample(admin: &dyn Admin, selection: &Selection) -> Result<Vec<Uuid
     Ok(page.iter().map(|one| one.detail.id).collect())
 }
 
-/// Returns the selected messages before a seq, and where to continue.
+/// Returns the selected messages before a seq, or an index of its ids, and where to continue.
 async fn page(
     admin: &dyn Admin,
     selection: &Selection,
@@ -87,11 +87,13 @@ async fn page(
 ) -> Result<(Vec<StoredMessage>, Option<Seq>), Error> {
     match selection {
         Selection::Ids(ids) => {
-            let mut seqs = Vec::new();
-            for &id in ids {
+            let (mut seqs, end) = (Vec::new(), before.map_or(ids.len(), |end| end as usize));
+            let start = end.saturating_sub(PAGE_ROWS);
+            for &id in &ids[start..end] {
                 seqs.extend(admin.message(id).await?.map(|message| message.seq));
             }
-            Ok((crate::inspect(admin)?.messages(&seqs, 0).await?, None))
+            let page = crate::inspect(admin)?.messages(&seqs, 0).await?;
+            Ok((page, (start > 0).then_some(start as Seq)))
         }
         Selection::Window {
             since,
@@ -142,13 +144,13 @@ impl Plan {
         let (mut result, total) = (Repaired::default(), self.preview.messages);
         // An inbox without a queue, or a login without the role, fails before the audit.
         inbox.rerun(&self.consumer, &[]).await?;
-        let mut audit = Some(admin);
+        let (store, mut is_audited) = (crate::inspect(admin)?, false);
         for seqs in self.batches() {
             if stop.is_cancelled() {
                 break;
             }
             let mut records = Vec::new();
-            for message in crate::inspect(admin)?.messages(&seqs, u32::MAX).await? {
+            for message in store.messages(&seqs, u32::MAX).await? {
                 match encoder.encode(&message.detail) {
                     _ if is_erased(&message) => {}
                     Ok(record) => records.push(record),
@@ -156,7 +158,9 @@ impl Plan {
                 }
             }
             if !records.is_empty() {
-                record(audit.take(), "rerun", &self.consumer, total).await?;
+                if !std::mem::replace(&mut is_audited, true) {
+                    store.audit_letters("rerun", &self.consumer, total).await?;
+                }
                 result.done += inbox.rerun(&self.consumer, &records).await?.len() as u64;
             }
             progress(Stage::Redriving.at(result.done + result.failed, total));

@@ -13,10 +13,11 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::Error;
-use crate::dead::groups::{Counter, Failure, Grouped, Place};
+use crate::dead::groups::{Counter, Grouped, Place};
+use crate::repair::select::Failure;
 use crate::text::payload;
+use filter::selected;
 pub use filter::{Filter, Letters, page};
-use filter::{Matcher, selected};
 
 /// One page of [`list`].
 #[derive(Debug, Serialize)]
@@ -66,7 +67,7 @@ pub struct Forgotten {
 /// Dead letters that are selected for deletion.
 #[derive(Debug)]
 pub struct ForgetPlan {
-    ids: Vec<i64>,
+    letters: audit::Selected,
 }
 
 /// Returns up to `limit` matching letters with an id greater than `after`. A limit of 0 counts
@@ -85,7 +86,7 @@ pub async fn list(
             false => ControlFlow::Break(()),
         }
     };
-    Matcher::new(filter)?.each(inbox, after, take).await?;
+    filter.each(inbox, after, take).await?;
     let full = letters.len() >= limit;
     let next = letters.last().filter(|_| full).map(|letter| letter.id);
     Ok(Listed { letters, next })
@@ -95,16 +96,11 @@ pub async fn list(
 pub async fn groups(inbox: &dyn InboxAdmin, filter: &Filter) -> Result<Grouped, Error> {
     let mut counter = Counter::default();
     let take = |letter: DeadLetter| {
-        counter.count(Failure {
-            place: Place::Consumer(letter.consumer),
-            topic: letter.topic,
-            error: letter.error,
-            at: Some(letter.dead_at),
-            id: json!(letter.id),
-        });
+        let place = Place::Consumer(letter.consumer.clone());
+        counter.count(place, letter.facts(), json!(letter.id));
         ControlFlow::Continue(())
     };
-    Matcher::new(filter)?.each(inbox, 0, take).await?;
+    filter.each(inbox, 0, take).await?;
     Ok(counter.grouped())
 }
 
@@ -118,23 +114,21 @@ pub async fn show(inbox: &dyn InboxAdmin, id: i64) -> Result<Shown, Error> {
 /// # Errors
 /// [`Error::UnknownLetter`] if an id does not exist.
 pub async fn plan_forget(inbox: &dyn InboxAdmin, letters: &Letters) -> Result<ForgetPlan, Error> {
-    let (ids, _) = selected(inbox, letters).await?;
-    Ok(ForgetPlan { ids })
+    let letters = selected(inbox, letters).await?;
+    Ok(ForgetPlan { letters })
 }
 
 impl ForgetPlan {
     /// Returns how many letters would be deleted.
     pub fn preview(&self) -> Planned {
-        Planned::of(&self.ids)
+        Planned::of(&self.letters.ids)
     }
 
     /// Deletes the letters permanently, one transaction each.
     pub async fn execute(self, inbox: &dyn InboxAdmin) -> Result<Forgotten, Error> {
-        for id in &self.ids {
-            inbox.remove_dead_letter(*id).await?;
-        }
+        repair::delete(inbox, &self.letters.ids).await?;
         Ok(Forgotten {
-            forgotten: self.ids,
+            forgotten: self.letters.ids,
         })
     }
 }

@@ -9,14 +9,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
+use outbox_core::limits::PAYLOAD_BYTES_CEILING;
 use outbox_core::{
-    Batch, Broker, DeadLetterContent, Fence, Headers, InboxAdmin, LetterEdit, Outcome, Pending,
-    QueuedLetter, Seq, Stopped, encode_key,
+    Batch, Broker, DeadLetter, DeadLetterContent, Fence, Headers, InboxAdmin, LetterEdit, Outcome,
+    Pending, QueuedLetter, Seq, Stopped, encode_key,
 };
 use serde::Serialize;
 use uuid::Uuid;
 
-use super::filter::{Letters, page, selected};
+use super::audit::Selected;
+use super::filter::{Letters, selected};
 use super::{Planned, content};
 use crate::dead::edit::{self, Patch};
 use crate::repair::Content;
@@ -93,7 +95,7 @@ struct Letter {
 /// Dead letters that are selected for a redrive.
 #[derive(Debug)]
 pub struct RedrivePlan {
-    pub(super) ids: Vec<i64>,
+    pub(super) letters: Selected,
     /// Applied to each record before it is published.
     pub(super) patch: Option<Patch>,
 }
@@ -104,31 +106,24 @@ pub struct RedrivePlan {
 /// [`Error::UnknownLetter`] or [`Error::Unredrivable`] for a letter that is named by id. A letter
 /// that a filter selects is reported in [`Redriven::left`] instead.
 pub async fn plan(inbox: &dyn InboxAdmin, letters: &Letters) -> Result<RedrivePlan, Error> {
-    let (ids, _) = selected(inbox, letters).await?;
+    let selected = selected(inbox, letters).await?;
     // Validate every named letter before changing anything.
     if let Letters::Ids(named) = letters {
         for id in named {
             pending(0, content(inbox, *id).await?)?;
         }
     }
-    Ok(RedrivePlan { ids, patch: None })
+    Ok(RedrivePlan {
+        letters: selected,
+        patch: None,
+    })
 }
 
 /// Returns whether the first of `letters` can reach its consumer only through a broker.
 pub async fn needs_broker(inbox: &dyn InboxAdmin, letters: &Letters) -> Result<bool, Error> {
     let first = match letters {
         Letters::Ids(ids) => ids.first().copied(),
-        Letters::Matching(filter) => {
-            let mut after = Some(0);
-            loop {
-                let Some(from) = after else { break None };
-                let found = page(inbox, filter, from, 1).await?;
-                if let Some(letter) = found.rows.first() {
-                    break Some(letter.id);
-                }
-                after = found.next;
-            }
-        }
+        Letters::Matching(filter) => super::list(inbox, filter, 0, 1).await?.next,
     };
     match first {
         Some(id) => Ok(inbox.redrive(id, None, true).await? == QueuedLetter::NeedsBroker),
@@ -139,8 +134,7 @@ pub async fn needs_broker(inbox: &dyn InboxAdmin, letters: &Letters) -> Result<b
 /// Dead letters whose consumers read no queue.
 #[derive(Debug)]
 pub struct Unqueued {
-    /// Each letter's id and topic.
-    letters: Vec<(i64, String)>,
+    letters: Vec<DeadLetter>,
     patch: Option<Patch>,
 }
 
@@ -154,22 +148,21 @@ impl Unqueued {
         route: impl Fn(&str) -> Result<R, E>,
     ) -> Result<Vec<(R, RedrivePlan)>, E> {
         let mut plans: Vec<(R, RedrivePlan)> = Vec::new();
-        for (id, topic) in self.letters {
-            let route = route(&topic)?;
-            match plans.iter_mut().find(|(known, _)| *known == route) {
-                Some((_, plan)) => plan.ids.push(id),
-                None => {
-                    let (ids, patch) = (vec![id], self.patch.clone());
-                    plans.push((route, RedrivePlan { ids, patch }));
-                }
-            }
+        for letter in self.letters {
+            let route = route(&letter.topic)?;
+            let known = plans.iter().position(|(known, _)| *known == route);
+            let at = known.unwrap_or_else(|| {
+                plans.push((route, RedrivePlan::of(&[], self.patch.as_ref())));
+                plans.len() - 1
+            });
+            plans[at].1.letters.add(letter);
         }
         Ok(plans)
     }
 
     /// Returns the letters' ids.
     pub fn ids(&self) -> impl ExactSizeIterator<Item = i64> {
-        self.letters.iter().map(|(id, _)| *id)
+        self.letters.iter().map(|letter| letter.id)
     }
 }
 
@@ -179,12 +172,23 @@ impl Redriven {
         self.redriven.extend(other.redriven);
         self.left.extend(other.left);
     }
+
+    fn leave(&mut self, id: i64, why: &Error) {
+        let reason = why.to_string();
+        self.left.push(Left { id, reason });
+    }
 }
 
 impl RedrivePlan {
+    pub(super) fn of(ids: &[i64], patch: Option<&Patch>) -> Self {
+        let (mut letters, patch) = (Selected::default(), patch.cloned());
+        letters.ids = ids.to_vec();
+        Self { letters, patch }
+    }
+
     /// Returns how many letters would be redriven.
     pub fn preview(&self) -> Planned {
-        Planned::of(&self.ids)
+        Planned::of(&self.letters.ids)
     }
 
     /// Moves the letters into their consumers' queues, one transaction each. Also returns those
@@ -195,18 +199,9 @@ impl RedrivePlan {
         progress: OnProgress<'_>,
     ) -> Result<(Redriven, Unqueued), Error> {
         let (mut done, mut letters) = (Redriven::default(), Vec::new());
-        for (count, &id) in (1..).zip(&self.ids) {
-            let mut content = content(inbox, id).await?;
-            if let Some(patch) = &self.patch {
-                patch_letter(&mut content, patch)?;
-            }
-            let (message_id, topic) = match pending(0, content.clone()) {
-                Ok(message) => (message.id, content.letter.topic),
-                Err(error) => {
-                    let reason = error.to_string();
-                    done.left.push(Left { id, reason });
-                    continue;
-                }
+        for (count, &id) in (1..).zip(&self.letters.ids) {
+            let Some((letter, content)) = self.read(inbox, id, 0, &mut done).await? else {
+                continue;
             };
             let edit = LetterEdit::new(&content.payload, &content.headers);
             let edit = self.patch.is_some().then_some(edit);
@@ -214,22 +209,21 @@ impl RedrivePlan {
                 QueuedLetter::Queued => {
                     done.redriven.push(PutBack {
                         id,
-                        message_id,
-                        topic,
+                        message_id: letter.message.id,
+                        topic: content.letter.topic,
                         partition: Some(content.letter.partition),
                         offset: Some(content.letter.offset),
                         queued: true,
                     });
-                    progress(Stage::Redriving.at(count, self.ids.len() as u64));
+                    progress(Stage::Redriving.at(count, self.letters.ids.len() as u64));
                 }
                 QueuedLetter::Waiting => {
                     let reason = "another copy of its message is already in the consumer's queue";
                     let reason = reason.to_owned();
-                    let reason = Error::Unredrivable { id, reason }.to_string();
-                    done.left.push(Left { id, reason });
+                    done.leave(id, &Error::Unredrivable { id, reason });
                 }
                 QueuedLetter::Gone => return Err(Error::UnknownLetter(id)),
-                _ => letters.push((id, topic)),
+                _ => letters.push(content.letter),
             }
         }
         let patch = self.patch;
@@ -245,47 +239,61 @@ impl RedrivePlan {
     ) -> Result<Redriven, Error> {
         let mut done = Redriven::default();
         let mut seq = Utc::now().timestamp_micros();
-        for ids in self.ids.chunks(BATCH) {
+        for ids in self.letters.ids.chunks(BATCH) {
             let mut letters = Vec::new();
             for &id in ids {
-                let mut content = content(inbox, id).await?;
-                let headers: Headers = serde_json::from_str(&content.headers).unwrap_or_default();
-                let blocks_key = headers.contains_key(BLOCKS_KEY_HEADER);
-                if let Some(patch) = &self.patch {
-                    patch_letter(&mut content, patch)?;
-                }
-                let consumer = content.letter.consumer.clone();
                 seq += 1;
-                match pending(seq, content) {
-                    Ok(message) => letters.push(Letter {
-                        id,
-                        consumer,
-                        blocks_key,
-                        message,
-                    }),
-                    Err(error) => done.left.push(Left {
-                        id,
-                        reason: error.to_string(),
-                    }),
-                }
+                letters.extend(
+                    self.read(inbox, id, seq, &mut done)
+                        .await?
+                        .map(|read| read.0),
+                );
             }
             for letters in letters.chunk_by(same_consumer) {
                 republish(broker, inbox, letters, &mut done.redriven).await?;
             }
             let count = done.redriven.len() + done.left.len();
-            progress(Stage::Redriving.at(count as u64, self.ids.len() as u64));
+            progress(Stage::Redriving.at(count as u64, self.letters.ids.len() as u64));
         }
         Ok(done)
     }
+
+    /// Reads and patches a letter. One that cannot be redriven is added to `done` instead.
+    async fn read(
+        &self,
+        inbox: &dyn InboxAdmin,
+        id: i64,
+        seq: Seq,
+        done: &mut Redriven,
+    ) -> Result<Option<(Letter, DeadLetterContent)>, Error> {
+        let mut content = content(inbox, id).await?;
+        let headers: Headers = serde_json::from_str(&content.headers).unwrap_or_default();
+        if let Some(patch) = &self.patch {
+            patch_letter(&mut content, patch)?;
+        }
+        let letter = pending(seq, content.clone()).map(|message| Letter {
+            id,
+            consumer: content.letter.consumer.clone(),
+            blocks_key: headers.contains_key(BLOCKS_KEY_HEADER),
+            message,
+        });
+        let letter = letter.map_err(|error| done.leave(id, &error));
+        Ok(letter.ok().map(|letter| (letter, content)))
+    }
 }
 
-fn patch_letter(letter: &mut DeadLetterContent, patch: &Patch) -> Result<(), Error> {
+/// Returns the content before and after `patch`.
+pub(super) fn patch_letter(
+    letter: &mut DeadLetterContent,
+    patch: &Patch,
+) -> Result<(Content, Content), Error> {
     let headers = serde_json::from_str(&letter.headers).unwrap_or_default();
     let before = Content::new(&letter.payload, &headers);
-    let after = edit::apply(letter.letter.message_id.unwrap_or_default(), &before, patch)?;
-    letter.payload = after.payload;
+    let id = letter.letter.message_id.unwrap_or_default();
+    let after = edit::apply(id, &before, patch, PAYLOAD_BYTES_CEILING)?;
+    letter.payload.clone_from(&after.payload);
     letter.headers = serde_json::json!(after.headers).to_string();
-    Ok(())
+    Ok((before, after))
 }
 
 /// Not a closure: rustc cannot prove that a future which holds that closure is `Send`.

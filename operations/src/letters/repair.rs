@@ -1,21 +1,18 @@
 //! Republishes, edits or deletes the dead letters of one consumer, and audits that in the store.
 
-use std::time::Duration;
-
 use outbox_core::{Admin, Broker, InboxAdmin};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::content;
 use super::filter::{Letters, selected};
-use super::redrive::{PutBack, RedrivePlan};
-use crate::dead::detail::Tally;
+use super::redrive::{PutBack, RedrivePlan, patch_letter};
 use crate::dead::edit;
-use crate::repair::{Action, Content, Options, Preview, Repaired};
+use crate::repair::detail::Tally;
+use crate::repair::watch::still_unapplied;
+use crate::repair::{Action, Options, Preview, Repaired};
 use crate::{Error, OnProgress, Stage};
 
-/// The pause between two checks of the inbox during a trial.
-const POLL: Duration = Duration::from_millis(250);
 /// Letters between two checks for cancellation.
 const BATCH: usize = 32;
 
@@ -69,7 +66,8 @@ pub async fn plan(
     action: Action,
     progress: OnProgress<'_>,
 ) -> Result<RepairPlan, Error> {
-    let ((ids, tally), consumer) = (selected(inbox, letters).await?, consumer.to_owned());
+    let (mut selected, consumer) = (selected(inbox, letters).await?, consumer.to_owned());
+    let ids = std::mem::take(&mut selected.ids);
     if ids.is_empty() {
         return Err(Error::NoLetters { consumer });
     }
@@ -77,18 +75,14 @@ pub async fn plan(
         messages: ids.len() as u64,
         reordered: match action {
             Action::Discard => 0,
-            _ => super::audit::reordered(inbox, &ids).await?,
+            _ => selected.reordered(inbox).await,
         },
         change: None,
     };
     if let Action::Edit(patch) = &action {
         for (done, &id) in (1..).zip(&ids) {
-            let letter = content(inbox, id).await?;
-            let headers = serde_json::from_str(&letter.headers).unwrap_or_default();
-            let before = Content::new(&letter.payload, &headers);
-            let id = letter.letter.message_id.unwrap_or_default();
-            let after = edit::apply(id, &before, patch)?;
-            preview.change.get_or_insert((before, after));
+            let change = patch_letter(&mut content(inbox, id).await?, patch)?;
+            preview.change.get_or_insert(change);
             progress(Stage::Checking.at(done, preview.messages));
         }
     }
@@ -97,7 +91,7 @@ pub async fn plan(
         action,
         ids,
         preview,
-        tally,
+        tally: selected.consumers.pop_first().unwrap_or_default().1.1,
     })
 }
 
@@ -120,13 +114,14 @@ impl RepairPlan {
     ) -> Result<Repaired, Error> {
         let is_trial = options.try_first && !matches!(self.action, Action::Discard);
         let (first, rest) = self.ids.split_at(usize::from(is_trial));
+        let (inbox, broker, patch) = (ports.inbox, ports.broker, self.action.patch());
         let mut result = Repaired::default();
         // Fails before anything is audited if another operator was faster.
         content(ports.inbox, self.ids[0]).await?;
         if is_trial {
             progress(Stage::Trying.at(0, 1));
             self.audit(ports, first).await?;
-            for record in self.redrive(ports, first, &mut result).await? {
+            for record in redrive(inbox, broker, first, patch, &mut result).await? {
                 self.wait(ports.inbox, &record, options, stop, &mut result)
                     .await?;
             }
@@ -139,7 +134,9 @@ impl RepairPlan {
                 }
                 let done = match self.action {
                     Action::Discard => delete(ports.inbox, part).await?,
-                    _ => self.redrive(ports, part, &mut result).await?.len() as u64,
+                    _ => redrive(inbox, broker, part, patch, &mut result)
+                        .await?
+                        .len() as u64,
                 };
                 result.done += done;
                 progress(Stage::Redriving.at(result.done + result.failed, self.preview.messages));
@@ -149,27 +146,16 @@ impl RepairPlan {
         Ok(result)
     }
 
-    /// Comes before the change: the inbox may be in another database, and no change may go
-    /// unaudited.
     async fn audit(&self, ports: Ports<'_>, ids: &[i64]) -> Result<(), Error> {
         let action = match self.action {
             Action::Resend => "redrive",
             Action::Edit(_) => "edit_letters",
             Action::Discard => "forget",
         };
-        let admin = self.tally.audited(ports.admin, self.action.patch());
-        let store = crate::inspect(admin.as_deref().unwrap_or(ports.admin))?;
-        let audited = store.audit_letters(action, &self.consumer, ids.len() as u64);
-        Ok(audited.await?)
-    }
-
-    async fn redrive(
-        &self,
-        ports: Ports<'_>,
-        ids: &[i64],
-        result: &mut Repaired,
-    ) -> Result<Vec<PutBack>, Error> {
-        redrive(ports.inbox, ports.broker, ids, self.action.patch(), result).await
+        let (consumer, count, patch) = (&self.consumer, ids.len(), self.action.patch());
+        self.tally
+            .record(ports.admin, action, consumer, count, patch)
+            .await
     }
 
     /// Waits until the consumer has applied `record`, or has dead-lettered it again.
@@ -181,19 +167,15 @@ impl RepairPlan {
         stop: &CancellationToken,
         result: &mut Repaired,
     ) -> Result<(), Error> {
-        let (consumer, id) = (self.consumer.clone(), record.message_id);
+        let (consumer, id) = (&self.consumer, record.message_id);
         let deadline = Instant::now() + options.timeout;
-        while !inbox.has_applied(&consumer, id).await? {
-            let letters = inbox.dead_letters_of(&consumer, id).await?;
+        while still_unapplied(inbox, consumer, id, deadline).await? {
+            let letters = inbox.dead_letters_of(consumer, id).await?;
             let is_new = |id: &i64| *id > record.id && self.ids.binary_search(id).is_err();
             if let Some(again) = letters.iter().find(|letter| is_new(&letter.id)) {
                 result.fail(id, &again.error);
                 return Ok(());
-            }
-            if Instant::now() >= deadline {
-                return Err(Error::NotApplied { consumer, id });
-            }
-            if stop.run_until_cancelled(sleep(POLL)).await.is_none() {
+            } else if stop.is_cancelled() {
                 result.queued += 1;
                 return Ok(());
             }
@@ -211,18 +193,18 @@ pub(crate) async fn redrive(
     patch: Option<&edit::Patch>,
     result: &mut Repaired,
 ) -> Result<Vec<PutBack>, Error> {
-    let plan = |ids| RedrivePlan {
-        ids,
-        patch: patch.cloned(),
-    };
-    let (mut done, rest) = plan(ids.to_vec()).enqueue(inbox, &|_| {}).await?;
+    let (mut done, rest) = RedrivePlan::of(ids, patch).enqueue(inbox, &|_| {}).await?;
     let rest: Vec<i64> = rest.ids().collect();
     if let Some(&id) = rest.first() {
         let Some(broker) = broker else {
             let reason = "no broker was given".to_owned();
             return Err(Error::Unredrivable { id, reason });
         };
-        done.extend(plan(rest).execute(inbox, broker, &|_| {}).await?);
+        done.extend(
+            RedrivePlan::of(&rest, patch)
+                .execute(inbox, broker, &|_| {})
+                .await?,
+        );
     }
     for left in &done.left {
         result.fail(None, &left.reason);

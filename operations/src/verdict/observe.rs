@@ -13,8 +13,8 @@ use serde::Serialize;
 
 use super::ObservedInbox;
 use super::restored::{self, Landmark};
-use crate::dead::cause::cause;
 use crate::locks::unless_blocked;
+use crate::repair::cause::cause;
 
 /// Destinations whose waiting messages are read. The others are reported without cause and age.
 const DESTINATIONS_MAX: usize = 20;

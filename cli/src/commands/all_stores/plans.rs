@@ -11,8 +11,8 @@ use uuid::Uuid;
 use super::each::TIMEOUT;
 use super::needs_one_store;
 use crate::args::{
-    self, Command, Consent, Dead, DeadMessages, DeadSelection, Dedup, Destination, Everywhere,
-    LetterSelection, Letters, Lifecycle, Timer, Unrouted,
+    self, Command, Consent, Dead, DeadMessages, Dedup, Destination, Everywhere, LetterSelection,
+    Letters, Lifecycle, Timer, Unrouted,
 };
 use crate::commands::dead::planned::{self, Repair};
 use crate::commands::lifecycle::{self, Request, Scope, notes};
@@ -65,7 +65,7 @@ enum Needs<'a> {
 /// What one store does after the confirmation.
 pub enum Plan<'a> {
     Lifecycle(&'a Lifecycle, lifecycle::Plan),
-    Repair(Box<planned::Plan<'a>>),
+    Repair(Repair<'a>, Box<planned::Plan>),
     Resend(&'a args::Resend, Box<ResendPlan>),
     Letters(letters::Plan),
     Remove(&'a str),
@@ -94,7 +94,7 @@ pub fn change_of(command: &Command) -> Result<Option<Change<'_>>, Problem> {
         }
         Command::Resend(args) => {
             let doing = format!("resend messages to {:?}", args.destination);
-            let ids = resend::named_ids(args)?;
+            let ids = resend::named_ids(&args.ids, &args.file)?;
             // No ID would mean no selection.
             if ids.is_empty() && args.since.is_none() {
                 let (action, destination) = (RequestAction::Resend, args.destination.clone());
@@ -223,8 +223,8 @@ fn of_lifecycle(command: &Lifecycle) -> Result<Option<Change<'_>>, Problem> {
     if let Lifecycle::Discard { repair, all_stores } = command {
         check_meant(&repair.consent, *all_stores || !repair.ids.is_empty())?;
     }
-    Ok(Request::of(command).map(|request| {
-        let (ids, consent) = (request.ids.to_vec(), request.consent.clone());
+    Ok(Request::of(command)?.map(|request| {
+        let (ids, consent) = (request.ids.clone(), request.consent.clone());
         Change {
             has_dry_run: request.selects_messages(),
             ..Change::new(request.doing(), &consent, Kind::Lifecycle(request)).naming(ids)
@@ -232,39 +232,23 @@ fn of_lifecycle(command: &Lifecycle) -> Result<Option<Change<'_>>, Problem> {
     }))
 }
 
-fn of_dead<'a>(command: &'a DeadMessages) -> Result<Option<Change<'a>>, Problem> {
-    let of = |verb: &str, args: &DeadSelection, repair: Repair<'a>| {
-        let doing = format!("{verb} messages at {:?}", args.destination);
-        Change::new(doing, &args.consent, Kind::Repair(repair)).naming(args.ids.clone())
-    };
-    let request = |args: &'a DeadSelection, action: RequestAction| {
-        of(action.as_str(), args, Repair::Request(args, action))
-    };
-    Ok(Some(match command {
-        DeadMessages::List(args) if args.after.is_some() => return Err(needs_one_store("--after")),
-        DeadMessages::List(_) | DeadMessages::Show { .. } | DeadMessages::Groups(_) => {
-            return Ok(None);
+fn of_dead(command: &DeadMessages) -> Result<Option<Change<'_>>, Problem> {
+    if let Some(repair) = Repair::of(command) {
+        let (destination, ids, consent) = repair.arguments();
+        let doing = format!("{} messages at {destination:?}", repair.verb());
+        return Ok(Some(
+            Change::new(doing, &consent, Kind::Repair(repair)).naming(ids.to_vec()),
+        ));
+    }
+    match command {
+        DeadMessages::List(args) if args.after.is_some() => Err(needs_one_store("--after")),
+        DeadMessages::Edit(args) if !args.trial => {
+            Err(needs_one_store("`dead edit` without --patch"))
         }
         // A failed trial must stop everything else.
-        DeadMessages::Resend(args) if args.trial => return Err(needs_one_store("--trial")),
-        DeadMessages::Edit(args) if args.trial => return Err(needs_one_store("--trial")),
-        DeadMessages::Resend(args) => request(&args.selection, RequestAction::Resend),
-        DeadMessages::Discard(args) => request(args, RequestAction::Discard),
-        DeadMessages::Unblock(args) => request(args, RequestAction::Unblock),
-        DeadMessages::Edit(args) => match &args.patch {
-            Some(patch) => of(
-                "edit",
-                &args.selection,
-                Repair::Edit(&args.selection, patch),
-            ),
-            None => return Err(needs_one_store("`dead edit` without --patch")),
-        },
-        DeadMessages::Retry(args) => {
-            let doing = format!("retry messages at {:?}", args.destination);
-            let consent = consent(&args.everywhere, args.dry_run);
-            Change::new(doing, &consent, Kind::Repair(Repair::Retry(args))).naming(args.ids.clone())
-        }
-    }))
+        DeadMessages::Resend(_) | DeadMessages::Edit(_) => Err(needs_one_store("--trial")),
+        _ => Ok(None),
+    }
 }
 
 fn of_letters(command: &Letters) -> Result<Option<Change<'_>>, Problem> {
@@ -318,10 +302,7 @@ impl<'a> Change<'a> {
     /// Returns the destination of the messages that it may name.
     pub fn destination(&self) -> Option<&'a str> {
         match self.kind {
-            Kind::Repair(Repair::Request(args, _) | Repair::Edit(args, _)) => {
-                Some(&args.destination)
-            }
-            Kind::Repair(Repair::Retry(args)) => Some(&args.destination),
+            Kind::Repair(repair) => Some(repair.arguments().0),
             Kind::Resend(args, _) => Some(&args.destination),
             _ => None,
         }
@@ -365,8 +346,13 @@ impl<'a> Change<'a> {
                 return Ok((Some(Plan::Lifecycle(request.command, plan)), count));
             }
             Kind::Repair(repair) => {
-                let (plan, count) = repair.plan(ids, opened).await?;
-                return Ok((Some(Plan::Repair(Box::new(plan))), count));
+                let previewed = Box::pin(async {
+                    let plan = repair.plan(ids, opened).await?;
+                    plan.preview(opened).await.map(|_| plan)
+                });
+                let plan = repair.with_unselected(previewed, opened).await?;
+                let count = plan.messages();
+                return Ok((Some(Plan::Repair(repair, Box::new(plan))), count));
             }
             Kind::Resend(args, now) => {
                 let selection = resend::selection(args, ids.to_vec(), now);
@@ -450,7 +436,11 @@ impl Plan<'_> {
                 plan.execute(&Scope::of(command, opened.into()).await?)
                     .await
             }
-            Self::Repair(plan) => plan.execute(opened).await,
+            Self::Repair(repair, plan) => {
+                repair
+                    .with_unselected(Box::pin(plan.execute(opened)), opened)
+                    .await
+            }
             Self::Resend(args, plan) => resend::execute(args, &plan, admin, output).await,
             Self::Letters(plan) => plan.execute(letters::Inbox::of(opened)?).await,
             Self::Remove(name) => {

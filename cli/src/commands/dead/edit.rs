@@ -13,33 +13,24 @@ use serde::Serialize;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use super::{ask, matching, messages};
+use super::{confirm, matching, messages};
 use crate::args::{DeadEdit, DeadSelection};
 use crate::exit::{Exit, Problem};
 use crate::input::read_text;
 use crate::output::{Output, thousands};
 
-/// Runs the command.
+pub(super) const ASKS: (&str, &str) = ("edit", "Edit and resend");
+
+/// Runs a trial, or opens the editor.
 pub(super) async fn run(
     args: &DeadEdit,
     admin: &dyn Admin,
     output: Output,
 ) -> Result<Exit, Problem> {
-    let selection = &args.selection;
-    let Some(patch) = args.patch.as_deref().map(patch).transpose()? else {
-        return print_result(&by_hand(selection, admin, output).await?, output);
-    };
-    if args.trial {
-        return trial(args, patch, admin, output).await;
+    match args.patch.as_deref().map(patch).transpose()? {
+        Some(patch) => trial(args, patch, admin, output).await,
+        None => print_result(&by_hand(&args.selection, admin, output).await?, output),
     }
-    let (destination, messages) = (&selection.destination, messages(selection)?);
-    let plan = edit::plan(admin, destination, &messages, patch, &output.bars()).await?;
-    if selection.consent.dry_run {
-        return print_result(plan.preview(), output);
-    }
-    confirm(plan.preview().messages, selection, output)?;
-    let report = plan.execute(admin, &output.bars()).await?;
-    print_result(&report, output)
 }
 
 /// The result of `--trial`.
@@ -61,7 +52,7 @@ async fn trial(
     let (destination, filter) = (&args.selection.destination, matching(&args.selection)?);
     let edit = Action::Edit(patch);
     let plan = repair::plan(admin, destination, &filter, edit, &output.bars()).await?;
-    confirm(plan.preview().messages, &args.selection, output)?;
+    confirm(ASKS, plan.preview().messages, &args.selection, output)?;
     let (mut options, never) = (Options::default(), CancellationToken::new());
     (options.try_first, options.timeout) = (true, args.patience.0);
     let result = plan
@@ -102,7 +93,7 @@ async fn by_hand(
     output: Output,
 ) -> Result<EditReport, Problem> {
     let destination = selection.destination.clone();
-    let all = edit::select(admin, &destination, &messages(selection)?).await?;
+    let all = edit::select(admin, &destination, &messages(selection, &selection.ids)?).await?;
     if all.len() > 1 || output.json || selection.consent.dry_run {
         let text = format!(
             "edit {} messages at {destination:?}: the editor opens only one message, and not \
@@ -114,21 +105,10 @@ async fn by_hand(
     let [id] = all[..] else {
         return Err(Error::NothingToEdit { destination }.into());
     };
-    confirm(1, selection, output)?;
+    confirm(ASKS, 1, selection, output)?;
     let draft = Draft::open(admin, &destination, id).await?;
     let edited = written(id, draft.document())?;
     Ok(draft.save(admin, edited).await?)
-}
-
-/// Asks the user, unless the messages were named by id.
-fn confirm(count: u64, selection: &DeadSelection, output: Output) -> Result<(), Problem> {
-    if count == 0 || !selection.ids.is_empty() || selection.consent.yes {
-        return Ok(());
-    }
-    let (count, destination) = (thousands(count), &selection.destination);
-    let doing = format!("edit {count} messages at {destination:?}");
-    let question = format!("Edit and resend {count} messages at {destination:?}?");
-    ask::confirm(&doing, &question, output)
 }
 
 /// Parses a literal patch, or reads it from `@FILE`.

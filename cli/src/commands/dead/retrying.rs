@@ -16,17 +16,7 @@ use crate::output::thousands;
 use crate::store::InboxAddress;
 
 /// A repair command that has not started.
-pub(super) type Repair<'a, T> = Pin<Box<dyn Future<Output = Result<T, Problem>> + Send + 'a>>;
-
-pub(super) async fn retry(args: &DeadRetry, opened: Opened<'_>) -> Result<Exit, Problem> {
-    note_consumers(&args.destination, opened).await;
-    let plan = plan_retry(args, &args.ids, opened).await?;
-    let retried = match args.dry_run {
-        true => plan.preview().clone(),
-        false => plan.execute(opened.admin).await?,
-    };
-    print_result(&retried, opened).await
-}
+pub type Repair<'a, T> = Pin<Box<dyn Future<Output = Result<T, Problem>> + Send + 'a>>;
 
 /// Reports the failures that a repair at `destination` leaves alone, because they are a consumer's.
 pub(super) async fn note_consumers(destination: &str, opened: Opened<'_>) {

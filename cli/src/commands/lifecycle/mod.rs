@@ -53,7 +53,18 @@ impl<'a> From<Opened<'a>> for Start<'a> {
     }
 }
 
-impl Start<'_> {
+impl<'a> Start<'a> {
+    /// Returns a start without an open database.
+    pub fn bare(settings: &'a Settings, output: Output) -> Self {
+        Self {
+            settings,
+            admin: None,
+            inbox: None,
+            output,
+            all: None,
+        }
+    }
+
     /// A command on all stores visits each inbox that they share once, under its URL.
     fn is_shared_inbox(self) -> bool {
         let name = self.settings.store_name.as_deref();
@@ -82,11 +93,9 @@ pub(super) async fn run(
             Err(problem) => return Err(problem),
         };
     let start = Start {
-        settings,
         admin: admin.as_deref(),
         inbox: inbox.as_deref(),
-        output,
-        all: None,
+        ..Start::bare(settings, output)
     };
     run_in(command, start).await
 }
@@ -94,7 +103,7 @@ pub(super) async fn run(
 /// Runs a command in an open database.
 pub(super) async fn run_in(command: &Lifecycle, start: Start<'_>) -> Result<Exit, Problem> {
     let scope = &Scope::of(command, start).await?;
-    match (command, Request::of(command)) {
+    match (command, Request::of(command)?) {
         (_, Some(request)) => change(&request, scope).await,
         (Lifecycle::Failures(args), _) => list::run(args, scope).await,
         (Lifecycle::Show { id }, _) => show::run(*id, scope).await,

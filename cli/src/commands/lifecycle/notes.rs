@@ -89,18 +89,7 @@ pub(in crate::commands) async fn in_shared_inboxes(
     settings: &crate::config::Settings,
     output: Output,
 ) -> String {
-    let (admin, inbox, all) = (None, None, None);
-    at_consumers(
-        Start {
-            settings,
-            admin,
-            inbox,
-            output,
-            all,
-        },
-        None,
-    )
-    .await
+    at_consumers(Start::bare(settings, output), None).await
 }
 
 /// Describes the failures of all consumers and destinations. Empty if they have none.

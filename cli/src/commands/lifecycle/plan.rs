@@ -15,7 +15,7 @@ use super::report::Skipped;
 use super::scope::{Scope, Target};
 use super::{show, text};
 use crate::args::{Consent, Lifecycle, Repair, Rerun};
-use crate::commands::configured;
+use crate::commands::{configured, resend};
 use crate::exit::{Exit, Problem};
 use crate::output::{line, shell_word};
 
@@ -23,7 +23,7 @@ use crate::output::{line, shell_word};
 pub(in crate::commands) struct Request<'a> {
     pub command: &'a Lifecycle,
     pub consent: Consent,
-    pub ids: &'a [Uuid],
+    pub ids: Vec<Uuid>,
     verb: &'static str,
     name: &'a str,
     /// The end of a time range, which is the same for all stores.
@@ -32,29 +32,35 @@ pub(in crate::commands) struct Request<'a> {
 
 impl<'a> Request<'a> {
     /// Returns `None` for a command that only reads.
-    pub fn of(command: &'a Lifecycle) -> Option<Self> {
+    pub fn of(command: &'a Lifecycle) -> Result<Option<Self>, Problem> {
         let yes = |yes| Consent {
             yes,
             dry_run: false,
         };
-        let (verb, name, ids, consent): (_, _, &[Uuid], _) = match command {
-            Lifecycle::Failures(_) | Lifecycle::Show { .. } => return None,
-            Lifecycle::Retry(args) => ("retry", &args.name, &args.ids, args.consent.clone()),
-            Lifecycle::Discard { repair: args, .. } => {
-                ("discard", &args.name, &args.ids, args.consent.clone())
+        let (verb, name, ids, consent) = match command {
+            Lifecycle::Failures(_) | Lifecycle::Show { .. } => return Ok(None),
+            Lifecycle::Retry(args) => ("retry", &args.name, args.ids.clone(), args.consent.clone()),
+            Lifecycle::Discard { repair: args, .. } => (
+                "discard",
+                &args.name,
+                args.ids.clone(),
+                args.consent.clone(),
+            ),
+            Lifecycle::Rerun(args) => {
+                let ids = resend::named_ids(&args.ids, &args.file)?;
+                ("rerun", &args.consumer, ids, args.consent.clone())
             }
-            Lifecycle::Rerun(args) => ("rerun", &args.consumer, &args.ids, args.consent.clone()),
-            Lifecycle::Pause(args) => ("pause", &args.name, &[], yes(args.everywhere.yes)),
-            Lifecycle::Resume(args) => ("resume", &args.name, &[], yes(args.everywhere.yes)),
+            Lifecycle::Pause(args) => ("pause", &args.name, vec![], yes(args.everywhere.yes)),
+            Lifecycle::Resume(args) => ("resume", &args.name, vec![], yes(args.everywhere.yes)),
         };
-        Some(Self {
+        Ok(Some(Self {
             command,
             consent,
             ids,
             verb,
             name,
             now: Utc::now(),
-        })
+        }))
     }
 
     pub fn selects_messages(&self) -> bool {
@@ -88,7 +94,7 @@ impl<'a> Request<'a> {
         let mut plan = Plan::new(self.verb, steps, self.ids.is_empty());
         // Among several stores, an ID is reported only if none has it.
         if scope.start.all.is_none() {
-            for &id in BTreeSet::from_iter(self.ids.to_vec()).difference(&plan.ids()) {
+            for &id in BTreeSet::from_iter(self.ids.clone()).difference(&plan.ids()) {
                 let reason = self.why_not(id, &targets, scope).await;
                 plan.skipped.push(Skipped { id, reason });
             }
@@ -135,7 +141,7 @@ impl<'a> Request<'a> {
             return Err(Problem::new(Exit::Schema, text));
         };
         let selection = match args.since {
-            None => outbox_core::Selection::Ids(args.ids.clone()),
+            None => outbox_core::Selection::Ids(self.ids.clone()),
             Some(since) => outbox_core::Selection::Window {
                 since: since.resolve(self.now),
                 until: args.until.map_or(self.now, |until| until.resolve(self.now)),

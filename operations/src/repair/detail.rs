@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::cause::cause;
-use super::edit::Patch;
+use crate::dead::edit::Patch;
 
 /// The limit of [`Inspect::with_audit_detail`](outbox_core::Inspect::with_audit_detail).
 const DETAIL_BYTES_MAX: usize = 16 * 1024;
@@ -60,6 +60,21 @@ impl Tally {
     /// Returns a store that audits its actions with these causes and `patch`, if `admin` can.
     pub fn audited(&self, admin: &dyn Admin, patch: Option<&Patch>) -> Option<Arc<dyn Admin>> {
         admin.inspect()?.with_audit_detail(&self.text(patch))
+    }
+
+    /// Audits a change of `count` messages of a consumer. It comes before the change, because the
+    /// inbox may be in another database, and no change may go unaudited.
+    pub async fn record(
+        &self,
+        admin: &dyn Admin,
+        action: &'static str,
+        consumer: &str,
+        count: usize,
+        patch: Option<&Patch>,
+    ) -> Result<(), crate::Error> {
+        let audited = self.audited(admin, patch);
+        let store = crate::inspect(audited.as_deref().unwrap_or(admin))?;
+        Ok(store.audit_letters(action, consumer, count as u64).await?)
     }
 
     fn text(&self, patch: Option<&Patch>) -> String {

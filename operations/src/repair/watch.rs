@@ -1,9 +1,12 @@
 //! Follows the delivery records of the messages that a repair has selected.
 
 use chrono::{DateTime, TimeDelta, Utc};
-use outbox_core::{Admin, DeliveryState, ExceptionCursor, ExceptionFilter, ExceptionRow, Seq};
+use outbox_core::{Admin, DeliveryState, ExceptionRow, InboxAdmin, MessageDetail, Seq};
+use tokio::time::{Instant, sleep};
+use uuid::Uuid;
 
-use super::filter::PAGE_ROWS;
+use super::destination::POLL;
+use super::select::{PAGE_ROWS, Records, Source};
 use crate::Error;
 
 /// A request makes a record due at once, and a rejection defers it by twice this or more.
@@ -11,8 +14,9 @@ const DEFERRED: TimeDelta = TimeDelta::milliseconds(500);
 
 /// A message, and its delivery record before the repair.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Selected {
+pub(crate) struct Selected {
     pub seq: Seq,
+    pub id: Uuid,
     /// `None`: it has no record.
     pub state: Option<DeliveryState>,
     attempts: u32,
@@ -21,7 +25,7 @@ pub(super) struct Selected {
 
 /// What has happened to a record since it was selected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Change {
+pub(crate) enum Change {
     None,
     /// It was written, but not for a failure.
     Written,
@@ -32,15 +36,17 @@ impl Selected {
     pub fn of(row: &ExceptionRow) -> Self {
         Self {
             seq: row.seq,
+            id: row.id,
             state: Some(row.state),
             attempts: row.attempts,
             updated_at: row.updated_at,
         }
     }
 
-    pub fn without_record(seq: Seq) -> Self {
+    pub fn without_record(message: &MessageDetail) -> Self {
         Self {
-            seq,
+            seq: message.seq,
+            id: message.id,
             ..Self::default()
         }
     }
@@ -69,7 +75,7 @@ impl Selected {
 }
 
 /// Passes the record of each of `messages` that has one to `take`. They must be sorted by seq.
-pub(super) async fn changes(
+pub(crate) async fn changes(
     admin: &dyn Admin,
     destination: &str,
     messages: &[Selected],
@@ -84,7 +90,7 @@ pub(super) async fn changes(
 }
 
 /// Returns those of `messages` that are still retrying or have died since, as their records are now.
-pub(super) async fn refreshed(
+pub(crate) async fn refreshed(
     admin: &dyn Admin,
     destination: &str,
     messages: &[Selected],
@@ -98,7 +104,24 @@ pub(super) async fn refreshed(
     Ok(same)
 }
 
-pub(super) fn seqs(messages: &[Selected]) -> Vec<Seq> {
+/// Returns `false` once `consumer` has applied a trial's message, and else `true` after a pause.
+pub(crate) async fn still_unapplied(
+    inbox: &dyn InboxAdmin,
+    consumer: &str,
+    id: Uuid,
+    deadline: Instant,
+) -> Result<bool, Error> {
+    if inbox.has_applied(consumer, id).await? {
+        return Ok(false);
+    } else if Instant::now() >= deadline {
+        let consumer = consumer.to_owned();
+        return Err(Error::NotApplied { consumer, id });
+    }
+    sleep(POLL).await;
+    Ok(true)
+}
+
+pub(crate) fn seqs(messages: &[Selected]) -> Vec<Seq> {
     messages.iter().map(|one| one.seq).collect()
 }
 
@@ -111,24 +134,21 @@ async fn records(
     let (Some(first), Some(last)) = (messages.first(), messages.last()) else {
         return Ok(());
     };
-    let mut filter = ExceptionFilter {
-        destination: Some(destination.to_owned()),
-        state: None,
-        after: Some(ExceptionCursor {
-            seq: first.seq - 1,
-            destination: None,
-        }),
-        limit: PAGE_ROWS.min(first.seq.abs_diff(last.seq) as usize + 1),
-    };
-    while filter.after.as_ref().is_some_and(|at| at.seq < last.seq) {
-        let page = admin.exceptions(&filter).await?;
-        let rows = page.rows.into_iter();
-        for row in rows.filter(|row| row.state != DeliveryState::ParkedFrom) {
+    let limit = PAGE_ROWS.min(first.seq.abs_diff(last.seq) as usize + 1);
+    let mut next = Some(first.seq - 1);
+    while let Some(after) = next.filter(|after| *after < last.seq) {
+        let rows;
+        (rows, next) = Records(admin, destination, None)
+            .after(after, limit)
+            .await?;
+        for row in rows
+            .into_iter()
+            .filter(|row| row.state != DeliveryState::ParkedFrom)
+        {
             if let Ok(at) = messages.binary_search_by_key(&row.seq, |one| one.seq) {
                 take(&messages[at], row);
             }
         }
-        filter.after = page.next;
     }
     Ok(())
 }

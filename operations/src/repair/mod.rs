@@ -1,9 +1,24 @@
-//! What [`dead::repair`](crate::dead::repair) and [`letters::repair`](crate::letters::repair) share:
-//! the same three actions apply to the relay's failures and to those of consumers.
+//! The one implementation of repairs, at destinations and at consumers.
+//!
+//! [`failures`](crate::failures), [`dead`](crate::dead) and [`letters`](crate::letters) translate
+//! their arguments and results to and from it:
+//!
+//! - `select`: which failures a filter matches. `cause`: how they are grouped.
+//! - `destination`: the requests to a relay, and the wait for it. `watch`: what became of each.
+//! - `detail`: what the audit log records.
+//!
+//! A consumer's messages are changed by [`letters::redrive`](crate::letters::redrive) and the
+//! inbox's own functions.
+
+pub(crate) mod cause;
+pub(crate) mod destination;
+pub(crate) mod detail;
+pub(crate) mod select;
+pub(crate) mod watch;
 
 use std::time::Duration;
 
-use outbox_core::Headers;
+use outbox_core::{Headers, MessageDetail};
 use uuid::Uuid;
 
 use crate::dead::edit::Patch;
@@ -84,6 +99,14 @@ pub struct Content {
 }
 
 impl Content {
+    /// Returns what `destination` would receive now.
+    pub(crate) fn at(message: &MessageDetail, destination: &str) -> Self {
+        match message.edits.iter().find(|e| e.destination == destination) {
+            Some(edited) => Self::new(&edited.payload, &edited.headers),
+            None => Self::new(&message.payload, &message.headers),
+        }
+    }
+
     pub(crate) fn new(payload: &[u8], headers: &Headers) -> Self {
         Self {
             payload: payload.to_vec(),
