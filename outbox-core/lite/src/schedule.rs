@@ -68,7 +68,9 @@ impl Zone {
     /// When its UTC offset next changes.
     fn next_change(&self, time: DateTime<Utc>) -> Option<DateTime<Utc>> {
         let at = Timestamp::from_second(time.timestamp()).ok()?;
-        DateTime::from_timestamp(self.0.following(at).next()?.timestamp().as_second(), 0)
+        // For a zone that has no rule for the future, jiff returns a change of the past.
+        let change = self.0.following(at).next()?.timestamp();
+        DateTime::from_timestamp(change.as_second(), 0).filter(|_| change > at)
     }
 
     /// Converts a local time to UTC. A time that is skipped in spring moves an hour later. A time
@@ -437,6 +439,19 @@ mod tests {
             let start = sunday - TimeDelta::days(days) - TimeDelta::milliseconds(1);
             assert_eq!(schedule.next_after(start), Some(sunday), "{start}");
         }
+    }
+
+    #[test]
+    fn a_zone_file_without_changes_or_a_rule_has_one_offset() {
+        let mut block = [b"TZif2".as_slice(), &[0; 15 + 16]].concat();
+        block.extend([1_u32, 4, 3_600].iter().flat_map(|n| n.to_be_bytes()));
+        block.extend(b"\0\0TST\0");
+        let file = [&block[..], &block, b"\n\n"].concat();
+        let zone = Zone(jiff::tz::TimeZone::tzif("Test/Fixed", &file).expect("a zone"));
+        let schedule: Schedule = "* * 4 * */7".parse().expect("valid");
+        let monday = Utc.with_ymd_and_hms(2027, 1, 4, 12, 0, 0).unwrap();
+        let next = schedule.in_zone(zone).next_after(monday);
+        assert_eq!(next, "2027-04-03T23:00:00Z".parse().ok());
     }
 
     #[test]
