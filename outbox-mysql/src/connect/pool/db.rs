@@ -13,7 +13,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::setup::SessionInfo;
 use super::{Pool, PooledConnection};
 use crate::connect::server::Variables;
-use crate::error::{failed, is_outage, other, outage, unwritable};
+use crate::error::{failed, is_denied, is_outage, other, outage, unwritable};
 use crate::limits::{PACKET_BYTES, WATCH_INTERVAL};
 use crate::sql::row::Columns;
 use crate::sql::{Sql, sql};
@@ -172,6 +172,9 @@ impl Db {
         match &done {
             Ok(Some(_)) => self.open = Some(open),
             Err(sqlx::Error::Database(_)) if self.outlives_errors => self.open = Some(open),
+            // The caller may continue without that privilege. Statements before the denied one may
+            // have left state in the session.
+            Err(error) if is_denied(error) => (self.open, self.is_private) = (Some(open), true),
             // MariaDB logs a warning for each connection that is only dropped.
             Err(error @ sqlx::Error::Database(_)) if !is_outage(error) => open.close().await,
             _ => {}
