@@ -43,11 +43,14 @@ pub fn read(
         ..Keys::default()
     };
     let sample = text.peek(|_| false)?;
-    let is_printed =
-        dialect.delimiter.is_none() && dialect.header_line.is_none() && printed::is_table(sample);
+    let is_detected = dialect.delimiter.is_none() && dialect.header_line.is_none();
+    let preamble = printed::preamble(sample).filter(|_| is_detected);
     let has_object_keys = has_object_keys(sample);
     match column {
-        _ if is_printed => keys.read_printed(text, column)?,
+        _ if preamble.is_some() => {
+            printed::skip(&mut text, preamble.unwrap_or_default())?;
+            keys.read_printed(text, column)?;
+        }
         None if !has_object_keys && dialect.format(&mut text, path)? == Format::Json => {
             keys.read_json(JsonReader::new(text)?, None)?;
         }
@@ -292,6 +295,9 @@ mod tests {
             "customer_id,name,note\n7,Ann\n",
             "a,customer_id\nx,7\nSumme,1\nend of report\n",
             " n | customer_id\n---+---\n   | 7\n 1 |\n(2 rows)\n",
+            "Timing is on.\n n | customer_id\n---+---\n 1 | 7\n(1 row)\n\nTime: 0.4 ms\n",
+            " n │ customer_id\n───┼───\n 1 │ 7\n(1 row)\n",
+            "SET\n╔═══╦═══╗\n║ n ║ customer_id ║\n╠═══╬═══╣\n║ 1 ║ 7 ║\n╚═══╩═══╝\n",
         ] {
             let read = keys(content, Some("customer_id"));
             assert_eq!(read, Ok(vec!["7".to_owned()]), "{content:?}");
@@ -312,6 +318,14 @@ mod tests {
             (
                 "+---+\n| key |\n+---+\n| a|7 |\n| NULL |\n+---+\n2 rows in set (0 sec)",
                 &["a|7"],
+            ),
+            (
+                "Timing is on.\n key\n-----\n a\n(1 row)\n\nZeit: 1200,1 ms (00:01,200)\n",
+                &["a"],
+            ),
+            (
+                "┌─────┐\n│ key │\n├─────┤\n│ a | b │\n└─────┘\n(1 row)\n",
+                &["a | b"],
             ),
             ("7\n---\n8\n", &["7", "---", "8"]),
             ("{\"id\":7}\n", &["{\"id\":7}"]),
