@@ -141,16 +141,18 @@ impl Checker {
         stop: CancellationToken,
     ) {
         let rounds = async {
-            let mut must_confirm = false;
+            let (mut must_confirm, mut is_new) = (false, false);
             loop {
                 let began = Instant::now();
                 let pause = if !self.scope.health.is_coordinator() {
                     self.hand_over();
                     limits::BEAT_INTERVAL_MAX
-                } else if must_confirm || quiet.is_over(&self.scope.health) {
+                } else if is_new || quiet.is_over(&self.scope.health) {
                     let results = checks.examine().await;
-                    let is_confirming = must_confirm;
-                    must_confirm = self.report(results) && !is_confirming;
+                    // What a confirming round finds first is confirmed by the next regular one,
+                    // which a quiet store must then not skip.
+                    is_new = self.report(results);
+                    must_confirm = is_new && !must_confirm;
                     match must_confirm {
                         true => CONFIRM_AFTER,
                         false => (began.elapsed() * PAUSE_FACTOR).clamp(INTERVAL, INTERVAL_MAX),
