@@ -100,7 +100,7 @@ impl Command {
         match self {
             Self::Config(_) => &["store", "destination", "relay", "ui", "broker"],
             Self::Relay(_) => &["store", "destination", "relay"],
-            Self::Doctor | Self::Init(_) => &["store", "destination"],
+            Self::Doctor(_) | Self::Init(_) => &["store", "destination"],
             Self::Ui(ui) if ui.command.is_none() => &["ui"],
             Self::Broker(_) => &["broker"],
             _ => &[],
@@ -114,7 +114,7 @@ impl Command {
             Self::Relay(_) => &["broker"],
             Self::Ui(ui) if ui.command.is_none() => &["alerts", "broker", "prepared"],
             Self::Reconcile(asked) if asked.scheduled => &["alerts", "broker", "inbox", "prepared"],
-            Self::Doctor | Self::Init(_) | Self::Reconcile(_) => {
+            Self::Doctor(_) | Self::Init(_) | Self::Reconcile(_) => {
                 &["alerts", "broker", "inbox", "prepared", "reconcile"]
             }
             Self::Broker(_) => &["alerts", "destination", "inbox", "prepared", "reconcile"],
@@ -188,7 +188,7 @@ impl Cli {
                 | Command::Resend(_)
                 | Command::Dead(Dead::Messages(_)) => &["destination", "inbox"],
                 Command::Reconcile(ref asked) if !asked.scheduled => &["inbox", "reconcile"],
-                Command::Doctor | Command::Reconcile(_) => &["inbox"],
+                Command::Doctor(_) | Command::Reconcile(_) => &["inbox"],
                 Command::Erase(_) | Command::Dead(_) => &["destination"],
                 _ => &[],
             },

@@ -231,9 +231,49 @@ pub fn wrapped(label: &str, text: &str) -> String {
     lines.join("\n") + "\n"
 }
 
+/// Breaks the lines that are still wider than [`WIDTH`]: a command with a backslash, so that it can
+/// be copied, and anything else where it reaches the edge.
+pub fn fitted(text: &str) -> String {
+    let mut lines = Vec::new();
+    for line in text.lines() {
+        let mut rest = line.to_owned();
+        while let Some((edge, _)) = rest.char_indices().nth(WIDTH) {
+            let limit = rest
+                .char_indices()
+                .nth(WIDTH - 2)
+                .map_or(edge, |(at, _)| at);
+            let indent = rest.len() - rest.trim_start().len();
+            let space = rest[..limit].rfind(' ').filter(|at| *at > indent);
+            let is_command = line.contains("`outbox ");
+            let (head, tail) = rest.split_at(space.unwrap_or(edge));
+            let end = if is_command && space.is_some() {
+                " \\"
+            } else {
+                ""
+            };
+            lines.push(format!("{head}{end}"));
+            rest = format!("  {}", tail.trim_start());
+        }
+        lines.push(rest);
+    }
+    lines.join("\n")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn long_commands_and_words_fit_too() {
+        let command = format!("run `outbox retry {}`", "billing ".repeat(12).trim_end());
+        let text = fitted(&(wrapped("  ", &command) + &"é".repeat(200)));
+        assert!(
+            text.lines().all(|line| line.chars().count() <= WIDTH),
+            "{text}"
+        );
+        assert!(text.contains("billing \\\n  billing"), "{text}");
+        assert_eq!(text.matches('é').count(), 200);
+    }
 
     #[test]
     fn a_line_break_in_a_cell_forges_no_row() {

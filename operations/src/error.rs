@@ -215,7 +215,7 @@ pub enum Error {
     )]
     NoConsumer,
     /// The inbox does not know the consumer. The text follows the name of the inbox.
-    #[error("unknown consumer {name:?}; the known consumers are {}", .known.join(", "))]
+    #[error("find unknown consumer {name:?}; the known consumers are {}", listed(.known))]
     UnknownConsumer { name: String, known: Vec<String> },
     /// The store does not implement [`outbox_core::Inspect`].
     #[error("search the store: this kind of store has no searches or history")]
@@ -398,5 +398,12 @@ fn others_back(redriven: u64) -> String {
     match redriven {
         0 => String::new(),
         count => format!(" ({} others were redriven)", thousands(count)),
+    }
+}
+
+fn listed(names: &[String]) -> String {
+    match names {
+        [] => "none".to_owned(),
+        names => names.join(", "),
     }
 }

@@ -100,11 +100,14 @@ impl ConsumerHealth {
             ));
         }
         if self.lost > 0 {
-            problems.push(("lost", format!(
-                "missed {} that the broker deleted unread. Hint: run `outbox reconcile --inbox URL \
+            problems.push((
+                "lost",
+                format!(
+                    "missed {} that the broker deleted unread. Hint: run `outbox reconcile \
                  --resend`, and raise the topic's retention",
-                count(self.lost, "record")
-            )));
+                    count(self.lost, "record")
+                ),
+            ));
         }
         problems
     }

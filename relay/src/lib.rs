@@ -41,6 +41,8 @@ mod stores;
 pub use alerts::{CommandSink, InvalidWebhook, WebhookFormat, WebhookSink};
 pub use assembly::declare::declare;
 pub use assembly::guards::check_brokers;
+#[doc(hidden)]
+pub use assembly::guards::check_size_limit;
 pub use assembly::once::Drained;
 pub use assembly::reload::Reloader;
 pub use brokers::hold_limit::HoldLimit;

@@ -140,9 +140,14 @@ fn an_operators_question_does_not_create_a_store() {
         place
             .run(command)
             .ended_with(SCHEMA)
-            .complained("./outbox-data/outbox.db does not exist")
-            .complained("outbox migrate");
+            .complained("has no outbox.toml")
+            .complained("outbox init");
     }
+    place.write("outbox.toml", "");
+    let ran = place.run(&["status"]);
+    ran.ended_with(SCHEMA)
+        .complained("./outbox-data/outbox.db does not exist")
+        .complained("outbox migrate");
     assert!(!place.path().join("outbox-data").exists());
 }
 

@@ -53,7 +53,11 @@ async fn status_tells_how_far_consumers_are_wherever_their_inboxes_lie() {
         (&seen[1]["consumer"], &seen[1]["waiting"]),
         (&"mail".into(), &7.into())
     );
-    let text = place.run(&["status"]).ended_with(0).stdout.clone();
+    let text = place
+        .run(&["status", "--wide"])
+        .ended_with(0)
+        .stdout
+        .clone();
     for words in ["CONSUMER ", "billing ", " 3h ", " 4,000 ", " 20s"] {
         assert!(text.contains(words), "no {words:?} in {text}");
     }

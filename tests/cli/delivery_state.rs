@@ -55,7 +55,7 @@ fn a_backlog_without_a_relay_is_an_error_until_one_runs() {
         assert!(found["waiting_exact"] == true && found["counts_exact"] == true);
         assert!(found["oldest_waiting_seconds"].is_number(), "{found}");
     }
-    let text = place.run(&["status"]).stdout;
+    let text = place.run(&["status", "--wide"]).stdout;
     assert!(text.contains("NO RELAY"), "{text}");
     place.run(&["doctor"]).ended_with(1);
     assert_complains(
@@ -109,7 +109,7 @@ fn an_outage_is_seen_in_the_store_and_its_end_too() {
             .is_some_and(|text| text.contains(&addr)),
         "{down}"
     );
-    let text = place.run(&["status"]).stdout;
+    let text = place.run(&["status", "--wide"]).stdout;
     assert!(
         text.contains("OUTAGE: \"d\" is stalled: broker unavailable"),
         "{text}"
@@ -161,7 +161,7 @@ fn a_paused_destination_shows_what_waits_at_it() {
         let shows = |name| metrics.contains(&format!("outbox_relay_{name}{{destination=\"d\"}} 2"));
         (shows("pending") && shows("waiting")).then_some(())
     });
-    let text = place.run(&["status"]).stdout;
+    let text = place.run(&["status", "--wide"]).stdout;
     assert!(text.contains(" paused "), "{text}");
     assert_complains(&place, "waiting", "it is paused");
     relay.terminate().ended_with(0);

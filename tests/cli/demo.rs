@@ -139,17 +139,20 @@ fn what_a_restored_consumer_has_lost_is_found_and_sent_again() {
     let text = &ran.ended_with(0).stdout;
     for line in [
         "restored from a backup",
-        "$ outbox reconcile --since 1h",
+        "$ outbox reconcile\n",
         "--resend --yes",
         "with no duplicates",
     ] {
         assert!(text.contains(line), "no {line:?} in {text}");
     }
+    let last = text.lines().last().unwrap_or_default();
+    assert!(last.starts_with("verdict: ok"), "{text}");
+    assert!(text.lines().count() < 60, "{text}");
     let reconcile = "reconcile --since 1h --late 1s --inbox sqlite:billing.db --broker";
     let mut again = place.command(&reconcile.split(' ').collect::<Vec<_>>());
     again.current_dir(&keep);
     let again = place.start_command(again).output();
-    assert!(again.ended_with(0).stdout.contains("nothing is missing"));
+    assert!(again.ended_with(0).stdout.contains("verdict: ok"));
     let ran = place.run(&["demo", "--incident", "--orders", "200", "--json"]);
     let told = ran.ended_with(0).json();
     let count = |key: &str| {

@@ -283,7 +283,7 @@ fn the_consumers_verbs_also_repair_a_destination() {
         (group["behind"] == 1).then_some(group)
     });
     assert_eq!(group["state"], "postponed");
-    let status = scene.run("status").stdout;
+    let status = scene.run("status --wide").stdout;
     let row = status.lines().find(|row| row.starts_with(" d "));
     let cells = Vec::from_iter(row.expect(&status).split_whitespace());
     assert_eq!(cells[7..10], ["0", "1", "1"], "{status}");

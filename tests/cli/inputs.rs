@@ -459,8 +459,7 @@ fn reconcile_and_resend_read_ids_from_every_form_of_a_file() {
             .complained("is read as the message ID");
     }
     let piped = pipe(&place, &["reconcile", "--ids", "-"], &table("", "ID\n"));
-    let verdict =
-        "verdict: ok: 30 committed, 30 arrived, 0 missing, 0 unexpected, 0 dead, 0 undecided";
+    let verdict = "verdict: ok: 0 missing, of 30 committed messages";
     assert!(piped.ended_with(0).stdout.contains(verdict), "{piped:?}");
     place.write("long.json", format!("[\"{}\"]", "a".repeat(5 << 20)));
     place

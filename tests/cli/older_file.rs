@@ -21,14 +21,14 @@ fn a_relay_that_changes_what_others_have_declared_says_so_and_a_person_can_ask_b
         let led = status.code == Some(0) && status.json()["destinations"][0]["owner"].is_string();
         led.then_some(())
     });
-    let doctor = place.run(&["doctor"]).stdout;
+    let doctor = place.run(&["doctor", "--all"]).stdout;
     assert!(
         doctor.contains("configuration: the configuration matches"),
         "{doctor}"
     );
 
     configure(&place, &served.addr, "[\"orders.*\"]");
-    let doctor = place.run(&["doctor"]).stdout;
+    let doctor = place.run(&["doctor", "--all"]).stdout;
     assert!(doctor.contains(TAKEN), "{doctor}");
     let check = place.run(&["config", "check", "--connect"]);
     let told = &check.ended_with(0).stdout;

@@ -24,7 +24,7 @@ async fn init_protects_only_when_asked_and_doctor_suggests_it() {
     assert_eq!(place.run(&init).ended_with(0).json()["protected"], false);
     assert!(
         place
-            .run(&["doctor"])
+            .run(&["doctor", "--all"])
             .ended_with(0)
             .stdout
             .contains(SUGGESTION)
@@ -35,14 +35,14 @@ async fn init_protects_only_when_asked_and_doctor_suggests_it() {
     let asked = place.run(&[&init[..], &["--protect"]].concat());
     assert_eq!(asked.ended_with(0).json()["protected"], true);
     place.run(&init).ended_with(0);
-    assert!(!place.run(&["doctor"]).stdout.contains(SUGGESTION));
+    assert!(!place.run(&["doctor", "--all"]).stdout.contains(SUGGESTION));
     run(enqueue).await.expect("enqueue");
     run("truncate outbox.message").await.expect_err("unsent");
 
     let removed = place.run(&["protect", "--remove", "--json"]);
     let expected = serde_json::json!({ "protected": false, "changed": true });
     assert_eq!(removed.ended_with(0).json(), expected);
-    assert!(place.run(&["doctor"]).stdout.contains(SUGGESTION));
+    assert!(place.run(&["doctor", "--all"]).stdout.contains(SUGGESTION));
 
     place.run(&["protect"]).ended_with(0);
     place.run(&["relay", "--once"]).ended_with(0);

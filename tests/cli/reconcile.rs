@@ -242,7 +242,11 @@ async fn a_relay_compares_on_a_schedule_and_the_status_tells_what_is_missing() {
     let status = place.run(&["status", "--json"]).ended_with(0).json();
     let found = &status["destinations"][0]["reconciled"];
     assert_eq!(found["missing"], 7, "{status}");
-    let status = place.run(&["status"]).ended_with(0).stdout.clone();
+    let status = place
+        .run(&["status", "--wide"])
+        .ended_with(0)
+        .stdout
+        .clone();
     assert!(status.contains("had 7 missing"), "{status}");
     // The command in the hint makes the same comparison.
     let again = place.run(&["reconcile", "--scheduled", "--json"]);

@@ -104,7 +104,7 @@ fn a_message_that_no_destination_covers_is_shown() {
     });
     assert_eq!(unrouted["topic"], "ordres.placed");
     assert_eq!(unrouted["count"], 1);
-    let text = place.run(&["status"]).stdout;
+    let text = place.run(&["status", "--wide"]).stdout;
     assert!(
         text.contains("UNROUTED: 1 messages of topic \"ordres.placed\""),
         "{text}"

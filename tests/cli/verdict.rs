@@ -55,7 +55,7 @@ fn nothing_needs_to_wait_for_a_missing_broker_or_relay_to_show() {
     verdict(&place, "warning", "no relay is running");
     drop(served);
     verdict(&place, "error", "open the broker of destination \"d\"");
-    let text = place.run(&["status"]).stdout;
+    let text = place.run(&["status", "--wide"]).stdout;
     assert!(text.starts_with("ERROR    broker: "), "{text}");
 }
 
@@ -73,7 +73,11 @@ fn what_cannot_be_read_is_never_ok() {
     let doctor = place.run(&["doctor"]).ended_with(0).stdout.clone();
     assert!(doctor.contains("warning  secrets: "), "{doctor}");
     place.write("outbox.toml", destination(secret));
-    let status = place.run(&["status"]).ended_with(0).stdout.clone();
+    let status = place
+        .run(&["status", "--wide"])
+        .ended_with(0)
+        .stdout
+        .clone();
     assert!(status.contains("NO_SUCH_VARIABLE"), "{status}");
 }
 
@@ -166,4 +170,85 @@ fn a_size_limit_deletes_only_delivered_messages() {
         (disk()["state"] == "ok").then_some(())
     });
     relay.terminate().ended_with(0);
+}
+
+#[test]
+fn status_fits_80_columns_and_ends_with_the_next_command() {
+    let long = "a".repeat(60);
+    let place = migrated(&format!(
+        "[[destination]]\nname = {long:?}\ntopics = [\"*\"]\nbroker = \"log:./log\"\npaused = true\n"
+    ));
+    place.write("one.json", "{}");
+    let send = ["send", "--file", "one.json", "--topic", "t"];
+    place.run(&send).ended_with(0);
+    place.run(&["relay", "--once"]).ended_with(0);
+    let text = place.run(&["status"]).ended_with(0).stdout.clone();
+    assert!(text.lines().all(|line| line.len() <= 80), "{text}");
+    assert!(
+        text.contains("paused; 1 waiting") && !text.contains(" 0 dead"),
+        "{text}"
+    );
+    assert!(text.contains("are not watched"), "{text}");
+    assert!(text.contains("\nNext: `outbox resume"), "{text}");
+}
+
+#[test]
+fn status_blames_an_invalid_destination_on_the_configuration() {
+    let place = migrated("");
+    place.write("outbox.toml", destination("\"nowhere://\""));
+    let text = place.run(&["status"]).ended_with(0).stdout.clone();
+    assert!(text.contains("warning configuration: "), "{text}");
+    assert!(!text.contains("secret"), "{text}");
+}
+
+#[test]
+fn doctor_fails_for_what_keeps_a_relay_from_starting_and_shows_it_last() {
+    let log = destination("\"log:./log\"");
+    let place = migrated(&log);
+    place.run(&["relay", "--once"]).ended_with(0);
+    for (configuration, words) in [
+        (format!("relay.listen = \"0.0.0.0:0\"\n{log}"), "0.0.0.0"),
+        (
+            format!("alerts.webhook = \"http://\"\n{log}"),
+            "alerts.webhook",
+        ),
+        (log.replace("\"d\"", "\"renamed\""), "renamed"),
+    ] {
+        place.write("outbox.toml", configuration);
+        assert_ne!(place.run(&["relay"]).code, Some(0), "{words}");
+        let text = place.run(&["doctor"]).ended_with(1).stdout.clone();
+        let (passed, problem) = text.split_once("ERROR    start: ").expect(&text);
+        assert!(
+            problem.contains(words) && problem.contains("needs attention now"),
+            "{text}"
+        );
+        assert!(
+            passed.contains("checks passed") && !passed.contains("ok  "),
+            "{text}"
+        );
+    }
+    place.write(
+        "outbox.toml",
+        format!("{log}\n[[reconcile]]\ncron = \"0 0 30 2 *\""),
+    );
+    let text = place.run(&["doctor"]).ended_with(0).stdout.clone();
+    assert!(text.contains("warning  schedule: "), "{text}");
+}
+
+#[test]
+fn unusable_arguments_are_usage_errors() {
+    use std::os::unix::ffi::OsStrExt;
+    let place = migrated("");
+    let mut latin = place.command(&["failures", "--key"]);
+    latin.arg(std::ffi::OsStr::from_bytes(b"M\xfcller"));
+    place.start_command(latin).output().ended_with(2);
+    let ran = place.run(&[
+        "topic",
+        "create",
+        "t",
+        "--broker",
+        "amqp://app:hunter2@localhost",
+    ]);
+    ran.ended_with(2).complained("not a URL");
+    assert!(!ran.stderr.contains("hunter2"));
 }

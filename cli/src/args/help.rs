@@ -5,44 +5,35 @@ use clap::builder::Styles;
 
 use super::Command;
 
-/// The headings of `outbox --help`, with their commands. Every command must be in one group.
+/// The commands that `outbox --help` describes, in the order that a user meets them.
+const EVERYDAY: [&str; 12] = [
+    "init",
+    "relay",
+    "status",
+    "doctor",
+    "failures",
+    "show",
+    "retry",
+    "discard",
+    "rerun",
+    "resend",
+    "reconcile",
+    "ui",
+];
+
+/// The commands that it only names, by group.
 const GROUPS: &[(&str, &[&str])] = &[
     (
         "Set up",
-        &[
-            "init",
-            "migrate",
-            "capture",
-            "payload-limit",
-            "protect",
-            "config",
-            "completions",
-        ],
+        &["demo", "migrate", "config", "capture", "completions"],
     ),
-    ("Run", &["relay", "send", "timer", "destination", "demo"]),
+    ("Limits", &["payload-limit", "protect"]),
+    ("Send", &["send", "timer", "dedup"]),
     (
-        "Inspect",
-        &[
-            "status", "failures", "show", "ui", "doctor", "health", "audit",
-        ],
+        "Operate",
+        &["destination", "pause", "resume", "health", "audit"],
     ),
-    (
-        "Repair",
-        &[
-            "retry",
-            "discard",
-            "pause",
-            "resume",
-            "rerun",
-            "dead",
-            "resend",
-            "reconcile",
-            "unrouted",
-            "dedup",
-            "erase",
-            "adopt",
-        ],
-    ),
+    ("Rare repairs", &["unrouted", "dead", "erase", "adopt"]),
     (
         "Bundled broker",
         &["broker", "topic", "group", "publisher", "log"],
@@ -52,12 +43,10 @@ const GROUPS: &[(&str, &[&str])] = &[
 /// The examples of `outbox --help`.
 const OVERVIEW: &[&str] = &[
     "outbox demo",
-    "outbox init --store postgres://app@localhost/shop --broker kafka://localhost:9092",
-    "outbox relay",
-    "outbox status",
+    "outbox init --store postgres://app@localhost/shop --broker kafka://localhost",
     "outbox failures",
     "outbox retry billing --all",
-    "outbox help retry",
+    "outbox reconcile --resend --wait",
 ];
 
 /// A command's help shows the examples that start with its name. Every command needs one.
@@ -94,6 +83,7 @@ const EXAMPLES: &[&str] = &[
     "outbox destination remove orders --dry-run",
     "outbox discard billing --group 3f9a1c20b7de --dry-run",
     "outbox doctor",
+    "outbox doctor --all",
     "outbox erase --key customer-42 --dry-run",
     "outbox erase --header user-id=42 --topic orders --yes",
     "outbox erase --keys subjects.txt --inbox postgres://ops@localhost/billing --yes",
@@ -119,14 +109,17 @@ const EXAMPLES: &[&str] = &[
     "outbox protect",
     "outbox protect --remove",
     "outbox publisher list",
-    "outbox reconcile -d orders --since 24h",
-    "outbox reconcile -d orders --inbox postgres://ops@localhost/billing --resend",
+    "outbox reconcile",
+    "outbox reconcile --resend --wait",
+    "outbox reconcile --since 7d --missing-ids missing.csv",
+    "outbox reconcile -d orders --inbox postgres://ops@localhost/billing",
     "outbox relay --config outbox.toml",
     "outbox relay --store postgres://app@localhost/shop --broker kafka://localhost:9092",
     "outbox relay --destination orders.rate=500/s",
     "outbox relay --listen 127.0.0.1:9187",
     "outbox relay --once --deadline 50s",
     "outbox rerun billing --since 2h --type order.paid --dry-run",
+    "outbox rerun billing --ids missing.csv",
     "outbox resend -d orders --ids missing.csv",
     "outbox resend -d search --since 2h --topic 'products.*' --rate 500 --wait",
     "outbox resume billing",
@@ -136,6 +129,7 @@ const EXAMPLES: &[&str] = &[
     "outbox send --file events.jsonl --topic-field type --id-field id",
     "outbox show 01941f29-7c00-7a31-9c4e-5b1d2f3a6e80",
     "outbox status",
+    "outbox status --wide",
     "outbox status --json",
     "outbox status --store tenant_42",
     "outbox timer list",
@@ -152,27 +146,27 @@ const EXAMPLES: &[&str] = &[
     "outbox unrouted resend orders.refunded",
 ];
 
-/// Returns the template of `outbox --help`, which lists the commands by group.
+/// Returns the template of `outbox --help`.
 pub(super) fn template() -> String {
     let all = Command::augment_subcommands(clap::Command::new("outbox"));
-    let names = all.get_subcommands().map(clap::Command::get_name);
-    let width = names.map(str::len).max().unwrap_or_default();
     let literal = *Styles::default().get_literal();
 
     let mut text = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
-    for (group, names) in GROUPS {
-        text.push_str(&format!("\n{}\n", heading(group)));
-        for command in names.iter().filter_map(|name| all.find_subcommand(name)) {
-            let name = command.get_name();
-            let about = command.get_about().cloned().unwrap_or_default();
-            text.push_str(&format!("  {literal}{name:width$}{literal:#}  {about}"));
-            for alias in command.get_visible_aliases() {
-                text.push_str(&format!(" [alias: {alias}]"));
-            }
-            text.push('\n');
+    text += &format!("\n{}\n", heading("Commands"));
+    for command in EVERYDAY.iter().filter_map(|name| all.find_subcommand(name)) {
+        let name = command.get_name();
+        let about = command.get_about().cloned().unwrap_or_default();
+        text += &format!("  {literal}{name:9}{literal:#}  {about}");
+        for alias in command.get_visible_aliases() {
+            text += &format!(" [alias: {alias}]");
         }
+        text.push('\n');
     }
-    let (options, examples) = (heading("Options"), section(OVERVIEW));
+    text += &format!("\n{}\n", heading("More, with `outbox help COMMAND`"));
+    for (group, names) in GROUPS {
+        text += &format!("  {group:14}  {}\n", names.join(", "));
+    }
+    let (options, examples) = (heading("Global options"), section(OVERVIEW));
     format!("{text}\n{options}\n{{options}}\n\n{examples}")
 }
 
@@ -212,15 +206,31 @@ mod tests {
         let cli = Cli::command();
         let visible = cli.get_subcommands().filter(|c| !c.is_hide_set());
         let mut commands: Vec<&str> = visible.map(clap::Command::get_name).collect();
-        let mut grouped: Vec<&str> = GROUPS.iter().flat_map(|group| group.1).copied().collect();
+        let others = GROUPS.iter().flat_map(|group| group.1);
+        let mut grouped: Vec<&str> = others.copied().chain(EVERYDAY).collect();
         commands.sort_unstable();
         grouped.sort_unstable();
         assert_eq!(grouped, commands, "update GROUPS");
 
         let help = Cli::command().render_help().to_string();
-        for name in commands {
+        for name in EVERYDAY {
             assert!(help.contains(&format!("\n  {name}  ")), "{name}: {help}");
         }
+    }
+
+    #[test]
+    fn global_flags_stand_apart_from_those_of_a_command() {
+        let error = Cli::try_parse_from(["outbox", "retry", "--help"]).expect_err("help");
+        let help = error.to_string();
+        let (own, global) = help.split_once("Global options:").expect("a heading");
+        assert!(
+            own.contains("--dry-run") && !own.contains("--config"),
+            "{help}"
+        );
+        assert!(
+            global.contains("--config") && !global.contains("--dry-run"),
+            "{help}"
+        );
     }
 
     #[test]

@@ -71,6 +71,7 @@ pub struct Cli {
 
 /// Options of every command.
 #[derive(Debug, Args)]
+#[command(next_help_heading = "Global options")]
 pub struct Global {
     /// Configuration file [default: outbox.toml if it exists; variable: OUTBOX_CONFIG]
     #[arg(long, global = true, value_name = "FILE")]
@@ -94,11 +95,11 @@ pub struct Global {
 /// What to do.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Check a database and a broker, create the schema, and write outbox.toml
+    /// Check a database and a broker, migrate, and write outbox.toml
     Init(Init),
     /// Run a self-contained demo that kills its relay and checks that nothing is lost
     Demo(Demo),
-    /// Deliver pending messages to their brokers until SIGTERM or SIGINT
+    /// Deliver pending messages to their brokers until it is stopped
     Relay(Relay),
     /// Run the bundled Kafka-compatible broker until SIGTERM or SIGINT
     Broker(Broker),
@@ -120,19 +121,19 @@ pub enum Command {
     /// Show or free a key of "enqueue once"
     #[command(subcommand)]
     Dedup(Dedup),
-    /// Show the backlog, throughput and failures of each destination and consumer
+    /// Show the backlog and failures of each destination and consumer
     Status(Status),
     #[command(flatten)]
     Lifecycle(Box<Lifecycle>),
-    /// Serve the dashboard and its HTTP API until SIGTERM or SIGINT, or manage its users
+    /// Serve the dashboard and its HTTP API, or manage its users
     Ui(Ui),
     /// Edit, unblock or trial-resend dead messages, and read consumers' dead letters
     #[command(subcommand)]
     Dead(Dead),
-    /// Resend messages by ID or replay a time range, even if already delivered
+    /// Send delivered messages again, by ID or time range
     #[command(visible_alias = "replay")]
     Resend(Resend),
-    /// Find committed messages that did not arrive, and optionally resend them
+    /// Find committed messages that did not arrive, and resend them
     Reconcile(Reconcile),
     /// List, pause, resume, rename or remove destinations
     #[command(subcommand)]
@@ -150,8 +151,8 @@ pub enum Command {
     Audit(Audit),
     /// Make this copied or promoted store the authoritative one
     Adopt(Consent),
-    /// Check the store, relays and brokers for known problems
-    Doctor,
+    /// Check the configuration, store, relays and brokers
+    Doctor(Doctor),
     /// Check that the local relay or broker is alive, for container health checks
     Health(Health),
     /// Inspect, verify or repair the broker's data directory
@@ -162,6 +163,14 @@ pub enum Command {
     Config(Config),
     /// Print a shell completion script
     Completions(Completions),
+}
+
+/// `outbox doctor`
+#[derive(Debug, Args)]
+pub struct Doctor {
+    /// Also list the checks that passed
+    #[arg(long)]
+    pub all: bool,
 }
 
 /// `outbox health`

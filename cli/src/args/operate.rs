@@ -134,6 +134,9 @@ pub struct Status {
     /// Count every message, although that is slow with a large backlog or many failures
     #[arg(long)]
     pub exact: bool,
+    /// Show every figure in tables, with brokers, relays, processes and event types
+    #[arg(long)]
+    pub wide: bool,
 }
 
 impl Status {

@@ -4,6 +4,8 @@ use chrono::{SecondsFormat, Utc};
 use outbox_core::{Admin, AuditFilter};
 use outbox_operations::audit::{self, Decided, Detail};
 
+use outbox_operations::text::count;
+
 use crate::args::Audit;
 use crate::exit::{Exit, Problem};
 use crate::output::{Output, table, thousands};
@@ -21,7 +23,7 @@ pub async fn run(args: &Audit, admin: &dyn Admin, output: Output) -> Result<Exit
 
 fn human(decided: &Decided) -> String {
     if decided.decisions.is_empty() {
-        return "none".to_owned();
+        return "none: the audit log has no action that matches".to_owned();
     }
     let mut table = table(["WHEN", "WHO", "FROM", "ACTION", "MESSAGES", "OF", "DETAIL"]);
     let none = || "-".to_owned();
@@ -39,8 +41,11 @@ fn human(decided: &Decided) -> String {
             decided.details.get(&decision.id).map_or_else(none, detail),
         ]);
     }
-    let next = decided.next.map(|id| format!("\nolder: --before {id}\n"));
-    format!("{table}\n{}", next.unwrap_or_default())
+    let actions = count(decided.decisions.len() as u64, "action");
+    match decided.next {
+        Some(id) => format!("{table}\n\nThese are the newest {actions}.\nolder: --before {id}"),
+        None => format!("{table}\n\nThe audit log has {actions} in this period."),
+    }
 }
 
 fn detail(detail: &Detail) -> String {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use outbox_operations::difference::{self, Difference};
 use outbox_operations::locks::despite_locks;
+use outbox_operations::text::count;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -13,7 +14,7 @@ use super::configured::configuration;
 use super::{broker, default_destination, relay, ui};
 use crate::args::ConfigCheck;
 use crate::brokers;
-use crate::config::value::Span;
+use crate::config::value::{Address, Span};
 use crate::config::{
     ClientSection, DestinationSettings, DiscoverySettings, InboxSettings, ReconcileSettings,
     Settings, StoreSettings,
@@ -88,7 +89,9 @@ pub async fn run(args: &ConfigCheck, settings: &Settings, output: Output) -> Res
     broker::check(settings)?;
     relay::check(settings)?;
     ui::check(settings)?;
-    check_ports(settings)?;
+    check_relay_ports(settings)?;
+    let (listen, http) = (settings.broker.listen, settings.broker.http_listen);
+    check_ports("broker.listen and broker.http_listen", Some(listen), http)?;
     for user in security.strangers() {
         tracing::warn!(
             user,
@@ -195,43 +198,27 @@ fn tls(options: &outbox_broker::TlsOptions) -> Vec<String> {
     vec![format!("{certificate} with the key {key}"), clients]
 }
 
-/// No process can listen twice on one address.
-fn check_ports(settings: &Settings) -> Result<(), Problem> {
-    let (relay, broker) = (&settings.relay, &settings.broker);
-    let pairs = [
-        (
-            "relay.listen and prepared.listen",
-            relay.listen,
-            settings.prepared.listen,
-        ),
-        (
-            "relay.listen and ui.listen",
-            relay.listen,
-            settings.ui.listen,
-        ),
-        (
-            "prepared.listen and ui.listen",
-            settings.prepared.listen,
-            settings.ui.listen,
-        ),
-        (
-            "broker.listen and broker.http_listen",
-            Some(broker.listen),
-            broker.http_listen,
-        ),
-    ];
-    for (names, one, other) in pairs {
-        // Port 0 picks any free port.
-        let taken = one.filter(|address| other == one && address.0.port() != 0);
-        if let Some(address) = taken {
-            let text = format!(
-                "listen on {}: it is used by both {names}. Hint: give each its own port",
-                address.0
-            );
-            return Err(Problem::new(Exit::Config, text));
-        }
-    }
-    Ok(())
+pub(super) fn check_relay_ports(settings: &Settings) -> Result<(), Problem> {
+    let (relay, prepared, ui) = (
+        settings.relay.listen,
+        settings.prepared.listen,
+        settings.ui.listen,
+    );
+    check_ports("relay.listen and prepared.listen", relay, prepared)?;
+    check_ports("relay.listen and ui.listen", relay, ui)?;
+    check_ports("prepared.listen and ui.listen", prepared, ui)
+}
+
+/// No process can listen twice on one address. Port 0 picks any free port.
+fn check_ports(names: &str, one: Option<Address>, other: Option<Address>) -> Result<(), Problem> {
+    let Some(address) = one.filter(|address| other == one && address.0.port() != 0) else {
+        return Ok(());
+    };
+    let text = format!(
+        "listen on {}: it is used by both {names}. Hint: give each its own port",
+        address.0
+    );
+    Err(Problem::new(Exit::Config, text))
 }
 
 /// Connects to everything that a relay needs. Returns the exit status of the first failure, each
@@ -441,7 +428,17 @@ fn human(checked: &Checked) -> String {
             "\n\nDIFFERS FROM THE STORE: a relay with this configuration would change {difference}"
         ));
     }
-    text
+    let connections = checked.connections.as_ref();
+    let failed = connections.map(|all| all.iter().filter(|one| one.problem.is_some()).count());
+    let conclusion = match failed {
+        None => "The configuration is valid.\nNext: `outbox config check --connect`".to_owned(),
+        Some(0) => "The configuration is valid, and every connection works.".to_owned(),
+        Some(failed) => format!(
+            "The configuration is valid, but {} failed.",
+            count(failed as u64, "connection")
+        ),
+    };
+    format!("{}\n\n{conclusion}", text.trim_end())
 }
 
 fn plain(value: &Value) -> String {

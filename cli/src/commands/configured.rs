@@ -15,7 +15,7 @@ use crate::exit::{Exit, Problem};
 use crate::store::InboxAddress;
 
 /// Timeout of a broker's check. It is short, because a report must not wait for a silent broker.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the destinations of `settings`.
 pub(super) fn configuration(settings: &Settings) -> Configuration {

@@ -208,5 +208,20 @@ fn human_list(listed: &Listed, visitor: Option<&Visitor>) -> String {
         };
         table.add_row([d.name.clone(), served, d.patterns.join(" ")]);
     }
-    table.to_string()
+    let all = &listed.destinations;
+    let unserved = all
+        .iter()
+        .filter(|d| d.led_by.is_none() && !d.paused && visitor.is_none());
+    let conclusion = match (unserved.count(), all.iter().find(|d| d.paused)) {
+        (0, None) => "A relay serves every destination.".to_owned(),
+        (0, Some(paused)) => format!(
+            "A relay serves every destination that is not paused.\nNext: `outbox resume {}`",
+            paused.name
+        ),
+        (unserved, _) => format!(
+            "No relay serves {}.\nNext: `outbox relay`",
+            outbox_operations::text::count(unserved as u64, "destination")
+        ),
+    };
+    format!("{table}\n\n{conclusion}")
 }

@@ -1,17 +1,22 @@
-//! `outbox doctor`: every check of the verdict, with its hint.
+//! `outbox doctor`: every check of the verdict and of a relay's start.
 
-use outbox_core::{Admin, Finding, Severity};
+pub(super) mod start;
+
+use outbox_core::{Admin, Finding, Severity, Store};
+use outbox_operations::text::count;
 use outbox_operations::verdict::{Check, ObservedInbox, State};
 use outbox_operations::{Brokers, Error};
 use serde::Serialize;
 
-use super::hints;
 use super::verdict::{
     examine, forecast, is_blocked, known_inboxes, lines, observe_inboxes, verdict,
 };
+use super::{conclusion, hints};
+use crate::args::Doctor;
 use crate::config::Settings;
 use crate::exit::{Exit, Problem};
 use crate::output::Output;
+use crate::store::{IfMissing, open};
 
 #[derive(Serialize)]
 pub(super) struct Report {
@@ -32,23 +37,69 @@ impl Report {
 }
 
 /// Runs the command: [`Exit::Failed`] if a check fails or cannot be made.
-pub async fn run(admin: &dyn Admin, settings: &Settings, output: Output) -> Result<Exit, Problem> {
-    let inboxes = known_inboxes(settings);
-    let report = report(admin, settings, settings, observe_inboxes(&inboxes)).await?;
-    output.emit(&report, |report| {
-        report.findings.iter().map(lines).collect::<String>()
-    })?;
+pub async fn run(args: &Doctor, settings: &Settings, output: Output) -> Result<Exit, Problem> {
+    let (store, inboxes) = (
+        open(&settings.store, IfMissing::Fail).await?,
+        known_inboxes(settings),
+    );
+    let (ports, shared) = (
+        (&*store.store, &*store.admin),
+        start::of_configuration(settings),
+    );
+    let report = report(ports, settings, settings, observe_inboxes(&inboxes), shared).await?;
+    output.emit(&report, |report| human(report, args.all, settings))?;
     Ok(report.exit())
 }
 
-/// Checks one store.
+/// The worst problem comes last, where a reader's eye is.
+fn human(report: &Report, lists_all: bool, settings: &Settings) -> String {
+    let all = report.findings.iter().cloned();
+    let (passed, problems): (Vec<_>, Vec<_>) = all.partition(|check| check.state == State::Ok);
+    let counted = count(passed.len() as u64, "check");
+    let passed = match lists_all {
+        true => passed.iter().map(lines).collect::<String>() + &format!("{counted} passed.\n"),
+        false => format!("{counted} passed. `outbox doctor --all` lists them.\n"),
+    };
+    conclusion::paragraphs(&[
+        hints::usable(&passed, settings),
+        conclusion::unwatched(settings),
+        problems.iter().rev().map(lines).collect(),
+        conclusion::of(&problems),
+    ])
+}
+
+/// Checks one store. `shared` are the findings of [`start::of_configuration`].
 pub(super) async fn report(
-    admin: &dyn Admin,
+    (store, admin): (&dyn Store, &dyn Admin),
     settings: &Settings,
     brokers: &dyn Brokers,
     inboxes: impl Future<Output = Vec<ObservedInbox>>,
+    shared: impl Future<Output = Vec<Finding>>,
 ) -> Result<Report, Problem> {
-    let examined = findings_with(admin, settings, brokers).await?;
+    let (examined, mut shared) = tokio::join!(findings_with(admin, settings, brokers), shared);
+    let mut examined = examined?;
+    let is_error = |found: &&Finding| found.severity == Severity::Error;
+    let (of_brokers, of_store): (Vec<_>, Vec<_>) =
+        (examined.iter().filter(is_error)).partition(|found| found.check == "broker");
+    // A broker or a store that has failed its own check would be reported twice.
+    let is_known = |found: &Finding| {
+        of_brokers
+            .iter()
+            .any(|f| found.text.ends_with(f.text.trim_start_matches("failed ")))
+    };
+    shared.retain(|found| !is_known(found));
+    if of_store.is_empty() {
+        shared.extend(start::of_store(store, admin, settings).await);
+    }
+    if shared.is_empty()
+        && of_store.is_empty()
+        && of_brokers.is_empty()
+        && !settings.has_default_destination
+    {
+        let text = "nothing keeps a relay with this configuration from starting";
+        shared.push(outbox_core::store_rules::finding("start", text, None));
+    }
+    examined.extend(shared);
     let verdict = hints::in_verdict(verdict(admin, inboxes, &examined).await, settings);
     let severities = verdict.checks.iter().map(|check| check.finding.severity);
     Ok(Report {

@@ -78,6 +78,9 @@ fn human(migrated: &Migrated) -> String {
     for finding in &migrated.undone {
         text += &format!("not done: {}\n    hint: {}\n", finding.text, finding.cure);
     }
+    if !migrated.undone.is_empty() {
+        text += "The schema is usable, but the steps above need a login with more privileges.\n";
+    }
     text
 }
 

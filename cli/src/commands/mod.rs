@@ -7,6 +7,7 @@ mod audit;
 mod broker;
 mod capture;
 mod completions;
+mod conclusion;
 mod config_check;
 mod configured;
 mod dead;
@@ -49,7 +50,7 @@ use crate::exit::{Exit, Problem};
 use crate::output::Output;
 use crate::send;
 use crate::signals;
-use crate::store::{IfMissing, open};
+use crate::store::{IfMissing, backend, open};
 
 /// A store that is open for a command.
 #[derive(Clone, Copy)]
@@ -84,7 +85,19 @@ pub async fn run(cli: &Cli, settings: &Settings, output: Output) -> Result<Exit,
         return all_stores::run(command, &all).await;
     }
     let ended = dispatch(command, settings, output).await;
-    ended.map_err(|problem| hints::in_problem(problem, settings))
+    ended.map_err(|problem| hints::in_problem(unless_unconfigured(problem, settings), settings))
+}
+
+/// A user who has configured nothing has never heard of the default store's file.
+fn unless_unconfigured(problem: Problem, settings: &Settings) -> Problem {
+    let is_default = settings.file.is_none() && !settings.origins.contains_key("store.url");
+    let is_absent = || backend(&settings.store).is_ok_and(|store| store.awaits_creation());
+    let text = "find an outbox: this directory has no outbox.toml, and no store was given. Hint: \
+                run `outbox init` to set one up, or pass --config FILE or --store URL";
+    match problem.exit == Exit::Schema && is_default && is_absent() {
+        true => Problem::new(problem.exit, text),
+        false => problem,
+    }
 }
 
 async fn dispatch(command: &Command, settings: &Settings, output: Output) -> Result<Exit, Problem> {
@@ -109,7 +122,7 @@ async fn dispatch(command: &Command, settings: &Settings, output: Output) -> Res
         Command::Reconcile(args) => reconcile::run(args, settings, output).await,
         Command::Erase(args) => erase::run(args, settings, output).await,
         Command::Log(command) => log::run(command, settings, output),
-        Command::Doctor => doctor::run(&*admin(settings).await?, settings, output).await,
+        Command::Doctor(args) => doctor::run(args, settings, output).await,
         Command::Health(args) => health::run(args, settings, output).await,
         Command::Completions(args) => completions::run(args, output),
         Command::Dead(Dead::Messages(_))

@@ -75,8 +75,15 @@ async fn run(settings: &Settings, output: Output) -> Result<Exit, Problem> {
 
 /// Checks that a relay may listen at the configured addresses. Opens and binds nothing.
 pub fn check(settings: &Settings) -> Result<(), Problem> {
+    for text in impossible_schedules(settings) {
+        tracing::warn!("{text}");
+    }
+    check_start(settings)
+}
+
+/// Like [`check`], without its warnings.
+pub(super) fn check_start(settings: &Settings) -> Result<(), Problem> {
     many::check(settings)?;
-    warn_of_impossible_schedules(settings);
     let options = options(settings, &webhooks(&settings.alerts)?);
     let served = options.http.filter(HttpOptions::is_exposed);
     let prepared = prepared_http(settings).filter(HttpOptions::is_exposed);
@@ -120,24 +127,25 @@ fn options(settings: &Settings, webhooks: &[Arc<Webhook>]) -> RelayOptions {
     }
 }
 
-/// Gives the warning of a starting relay, whose schedules need an open store.
-fn warn_of_impossible_schedules(settings: &Settings) {
-    if let Some(schedule) = &settings.maintenance.schedule {
-        warn_if_impossible("maintenance.schedule", &schedule.0);
-    }
-    warn_of_impossible_reconciling(settings);
+/// Returns the warnings of a starting relay, whose schedules need an open store.
+pub(super) fn impossible_schedules(settings: &Settings) -> Vec<String> {
+    let retention = settings.maintenance.schedule.iter();
+    let retention = retention.filter_map(|when| never_runs("maintenance.schedule", &when.0));
+    retention.chain(impossible_reconciling(settings)).collect()
 }
 
 fn warn_of_impossible_reconciling(settings: &Settings) {
-    for section in &settings.reconciling {
-        warn_if_impossible("reconcile.cron", &section.cron.0);
-    }
+    impossible_reconciling(settings).for_each(|text| tracing::warn!("{text}"));
 }
 
-fn warn_if_impossible(key: &str, schedule: &outbox_relay::Schedule) {
-    if schedule.next_after(chrono::Utc::now()).is_none() {
-        tracing::warn!("{key} = \"{schedule}\" never runs: no such date exists");
-    }
+fn impossible_reconciling(settings: &Settings) -> impl Iterator<Item = String> {
+    (settings.reconciling.iter())
+        .filter_map(|section| never_runs("reconcile.cron", &section.cron.0))
+}
+
+fn never_runs(key: &str, schedule: &outbox_relay::Schedule) -> Option<String> {
+    let never = schedule.next_after(chrono::Utc::now()).is_none();
+    never.then(|| format!("{key} = \"{schedule}\" never runs: no such date exists"))
 }
 
 fn prepared_http(settings: &Settings) -> Option<HttpOptions> {

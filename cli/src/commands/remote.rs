@@ -20,7 +20,8 @@ pub fn options(remote: &Remote, settings: &Settings) -> Result<ClientOptions, Pr
         Some(advertised) => advertised.0.to_string(),
         None => broker.listen.0.to_string(),
     };
-    let mut options = ClientOptions::new(remote.broker.clone().unwrap_or_else(configured));
+    let server = remote.broker.as_deref().map(server).transpose()?;
+    let mut options = ClientOptions::new(server.unwrap_or_else(configured));
     let own = remote.certificate.clone().zip(remote.private_key.clone());
     let own = own.map(|(certificate, private_key)| ClientCertificate {
         certificate,
@@ -52,6 +53,20 @@ pub fn options(remote: &Remote, settings: &Settings) -> Result<ClientOptions, Pr
         options.login = Some(ClientLogin { user, password });
     }
     Ok(options)
+}
+
+/// Checks the value of `--broker`. A URL must not be looked up as a host, or shown with its login.
+fn server(given: &str) -> Result<String, Problem> {
+    let hint = match given.split_once("://") {
+        None => return Ok(given.to_owned()),
+        Some(("kafka" | "kafkas", _)) => "pass its host and port, with --tls and --user if needed",
+        Some(_) => "create topics and queues of another broker with that broker's own tools",
+    };
+    let text = format!(
+        "read --broker: this command takes HOST:PORT of the bundled broker or Kafka, not a URL. \
+         Hint: {hint}"
+    );
+    Err(Problem::new(Exit::Usage, text))
 }
 
 impl From<ClientError> for Problem {

@@ -1,5 +1,6 @@
 //! `outbox status`: the store at a glance.
 
+pub(super) mod brief;
 mod consumers;
 mod text;
 pub(super) mod totals;
@@ -27,7 +28,7 @@ use crate::exit::{Exit, Problem};
 use crate::output::Output;
 use totals::Totals;
 
-/// Problems that are shown above the tables.
+/// Problems that are shown. `outbox doctor` has all.
 const PROBLEMS_SHOWN: usize = 10;
 
 /// Follows a table that has estimates.
@@ -119,6 +120,9 @@ pub async fn run(
     )
     .await?;
     output.emit(&report, |report| {
+        if !args.wide {
+            return brief::human(report, settings);
+        }
         let tables = text::human(&report.overview, &report.waiting);
         summary(report, settings) + "\n" + &hints::usable(&tables, settings)
     })?;

@@ -3,9 +3,11 @@
 use outbox_core::Admin;
 use outbox_operations::unrouted::{self, Done, Listed};
 
+use outbox_operations::text::count;
+
 use crate::args::Unrouted;
 use crate::exit::{Exit, Problem};
-use crate::output::{Output, table, thousands};
+use crate::output::{Output, line, shell_word, table, thousands};
 
 /// Runs one of the sub-commands.
 pub async fn run(args: &Unrouted, admin: &dyn Admin, output: Output) -> Result<Exit, Problem> {
@@ -68,5 +70,22 @@ fn human_list(listed: &Listed) -> String {
             covered_by,
         ]);
     }
-    table.to_string()
+    let messages = count(
+        listed.unrouted.iter().map(|one| one.found.count).sum(),
+        "message",
+    );
+    let next = match listed
+        .unrouted
+        .iter()
+        .find(|one| !one.covered_by.is_empty())
+    {
+        Some(one) => format!(
+            "`outbox unrouted resend {}`",
+            line(&shell_word(&one.found.topic))
+        ),
+        None => {
+            "add their topics to a destination, then run `outbox unrouted resend TOPIC`".to_owned()
+        }
+    };
+    format!("{table}\n\nNo destination has received {messages}.\nNext: {next}")
 }

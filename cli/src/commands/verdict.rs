@@ -18,6 +18,7 @@ use super::configured::configuration;
 use super::default_destination;
 use super::watching::{Watched, inboxes};
 use crate::config::Settings;
+use crate::config::value::is_about_secret;
 use crate::output::line;
 
 /// How long an inbox may take to respond.
@@ -45,8 +46,18 @@ pub async fn examine(
     }
     if let Some((_, error)) = &settings.unread {
         let text = format!("configured brokers or inboxes were not checked: {error}");
-        let hint = "run this command with the relay's environment and secrets".to_owned();
-        findings.push(finding("secrets", &text, Some((Severity::Warning, hint))));
+        let (check, hint) = match is_about_secret(error) {
+            true => (
+                "secrets",
+                "run this command with the relay's environment and secrets",
+            ),
+            false => (
+                "configuration",
+                "correct that, and confirm it with `outbox config check`",
+            ),
+        };
+        let bad = Some((Severity::Warning, hint.to_owned()));
+        findings.push(finding(check, &text, bad));
     }
     if !settings.lacks("destination") && !findings.iter().any(is_blocked) {
         findings.extend(default_destination::finding(settings, admin).await);

@@ -247,12 +247,24 @@ impl Settings {
         let warnings = effect::check(&settings, overrides.runs)?;
         settings.warnings.extend(warnings);
         if overrides.runs.contains(&"relay") {
-            let has_name = settings.has_many_stores() || settings.store_name.is_some();
-            for destination in &settings.destinations {
-                destination::check_store_placeholder(destination, has_name)?;
-            }
+            settings.placeholders()?;
         }
         settings.select_listed()
+    }
+
+    /// Checks that a relay has a value for each `{store}` of the destinations.
+    ///
+    /// # Errors
+    /// [`Exit::Config`] if it has none.
+    pub fn check_placeholders(&self) -> Result<(), Problem> {
+        let invalid = |text| Problem::new(Exit::Config, format!("read the configuration: {text}"));
+        self.placeholders().map_err(invalid)
+    }
+
+    fn placeholders(&self) -> Result<(), String> {
+        let has_name = self.has_many_stores() || self.store_name.is_some();
+        let mut all = self.destinations.iter();
+        all.try_for_each(|one| destination::check_store_placeholder(one, has_name))
     }
 
     /// Resolves the secrets of the effective settings, in the sections that are used. `places` are

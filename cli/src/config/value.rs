@@ -129,6 +129,11 @@ impl Secret {
     }
 }
 
+/// Returns whether an error of the configuration is about a secret's variable or file.
+pub fn is_about_secret(error: &str) -> bool {
+    error.contains(" = { env = ") || error.contains(" = { file = ")
+}
+
 fn read(setting: &str, path: &Path) -> Result<String, String> {
     read_secret(path).map_err(|e| format!("{setting} = {{ file = {:?} }}: {e}", shown(path)))
 }

@@ -30,18 +30,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const GRACE: Duration = Duration::from_secs(10);
 /// The consumer's database file in the demo's directory.
 const BILLING: &str = "billing.db";
-/// A message counts as missing if it is not applied a second after it was sent. Production allows
-/// minutes.
-const RECONCILE: [&str; 7] = [
-    "reconcile",
-    "--since",
-    "1h",
-    "--late",
-    "1s",
-    "--inbox",
-    "sqlite:billing.db",
-];
-
 /// The log's URL, relative to the demo's directory.
 const LOG: &str = "log:./log";
 
@@ -61,6 +49,9 @@ struct Outcome {
     /// Orders and bills come to the same sum.
     adds_up: bool,
     seconds: f64,
+    /// The last reconciliation found nothing.
+    #[serde(skip)]
+    passes: bool,
 }
 
 struct Incident<'a> {
@@ -96,8 +87,8 @@ pub fn run(orders: u32, seed: u64, folder: &Path, output: Output) -> Result<Exit
     if output.json {
         output.emit(&outcome, |_| String::new())?;
     }
-    let is_repaired =
-        outcome.adds_up && outcome.applied == outcome.committed && outcome.missing > 0;
+    let is_billed = outcome.adds_up && outcome.applied == outcome.committed;
+    let is_repaired = is_billed && outcome.missing > 0 && outcome.passes;
     Ok(if is_repaired { Exit::Ok } else { Exit::Failed })
 }
 
@@ -128,18 +119,20 @@ impl Incident<'_> {
 
         let missing = self.missing(committed - restored)?;
         self.run(&[])?;
-        self.run(&["--resend", "--yes"])?;
+        self.run(&["--resend", "--yes", "--wait"])?;
         let (_, applied) = self.serve(&open, &[])?;
         let books = self.runtime.block_on(open.shop.books())?;
         let ordered: i64 = books.committed.iter().map(|order| order.cents).sum();
-        self.close(open)?;
         self.narrate(format!(
             "\nNow there are {} orders and {} bills, with no duplicates. Other consumers of the \
              topic would receive the resent messages too, and their inboxes would drop them.",
             thousands(committed),
             thousands(applied)
         ));
+        let passes = self.run(&[])?;
+        self.close(open)?;
         Ok(Outcome {
+            passes,
             committed,
             billed,
             restored,
@@ -160,7 +153,7 @@ impl Incident<'_> {
         // For the commands, and for a relay that the user starts in that directory.
         let configuration = format!(
             "[store]\nurl = \"sqlite:shop.db\"\n\n[[destination]]\nname = {DESTINATION:?}\ntopics = [{:?}]\n\
-             broker = {LOG:?}\n",
+             broker = {LOG:?}\n\n[[inbox]]\nurl = \"sqlite:{BILLING}\"\n",
             self.names.topic
         );
         let written = std::fs::write(self.folder.join("outbox.toml"), configuration);
@@ -254,7 +247,8 @@ impl Incident<'_> {
         loop {
             let asked = self.command(&["--json"]).output().map_err(unrunnable)?;
             let report: Value = serde_json::from_slice(&asked.stdout).unwrap_or_default();
-            let missing = report["ledgers"][0]["missing"].as_u64().unwrap_or(0);
+            let ledgers = report["ledgers"].as_array().into_iter().flatten();
+            let missing = ledgers.filter_map(|one| one["missing"].as_u64()).sum();
             if missing >= expected || began.elapsed() > STALL_TIMEOUT {
                 return Ok(missing);
             }
@@ -262,14 +256,14 @@ impl Incident<'_> {
         }
     }
 
-    /// Runs a command, and shows it with its output.
-    fn run(&self, more: &[&str]) -> Result<(), Problem> {
+    /// Runs a command, shows it with its output, and returns whether it succeeded.
+    fn run(&self, more: &[&str]) -> Result<bool, Problem> {
         let mut command = self.command(more);
         let ran = command.output().map_err(unrunnable)?;
-        let line = [&RECONCILE[..], more].concat().join(" ");
+        let line = [&["reconcile"], more].concat().join(" ");
         let printed = String::from_utf8_lossy(&ran.stdout);
         self.narrate(format!("\n$ outbox {line}\n{}", printed.trim_end()));
-        Ok(())
+        Ok(ran.status.success())
     }
 
     /// Returns a command that runs this binary in the demo's directory.
@@ -277,7 +271,7 @@ impl Incident<'_> {
         let program = std::env::current_exe().unwrap_or_else(|_| "outbox".into());
         let mut command = Command::new(program);
         command
-            .args(RECONCILE)
+            .arg("reconcile")
             .args(more)
             .current_dir(self.folder)
             .env_remove(crate::config::FILE_VARIABLE);

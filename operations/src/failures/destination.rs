@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use outbox_core::{Admin, DeliveryState, ExceptionRow, MessageState, Seq};
+use outbox_core::{Admin, DeliveryState, ExceptionRow, MessageDetail, MessageState, Seq};
 use uuid::Uuid;
 
 use super::entry::event_type;
@@ -57,6 +57,10 @@ pub(super) async fn find(admin: &dyn Admin, name: &str, ids: &[Uuid]) -> Result<
             },
         };
         entries.push(Entry {
+            blocked_by: match known.state {
+                MessageState::Blocked => blocker(admin, name, &message).await?,
+                _ => None,
+            },
             id: Some(id),
             seq: Some(message.seq),
             event_type: event_type(&message).to_owned(),
@@ -66,6 +70,20 @@ pub(super) async fn find(admin: &dyn Admin, name: &str, ids: &[Uuid]) -> Result<
         });
     }
     Ok(entries)
+}
+
+/// Returns the first message that blocks the key of `message`.
+async fn blocker(
+    admin: &dyn Admin,
+    name: &str,
+    message: &MessageDetail,
+) -> Result<Option<Uuid>, Error> {
+    let mut rows = Vec::new();
+    for state in [DeliveryState::Dead, DeliveryState::Retrying] {
+        rows.extend(Records(admin, name, Some(state)).first(LISTED_MAX).await?);
+    }
+    rows.retain(|row| row.blocks_key && row.topic == message.topic && row.key == message.key);
+    Ok(rows.iter().min_by_key(|row| row.seq).map(|row| row.id))
 }
 
 /// A delivery record has no headers.

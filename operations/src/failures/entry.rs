@@ -46,7 +46,7 @@ pub struct Entry {
     pub applied_at: Option<DateTime<Utc>>,
     /// The messages of its key that it blocks.
     pub behind: u64,
-    /// At a consumer: the earlier message that blocks it.
+    /// The earlier message that blocks it.
     pub blocked_by: Option<Uuid>,
     /// It is dead, and its key has continued without it.
     #[serde(skip)]

@@ -100,8 +100,8 @@ impl Landmark {
             self.applied_at.to_rfc3339_opts(SecondsFormat::Secs, true)
         );
         let hint = format!(
-            "run `outbox reconcile --inbox URL --consumer {} --since TIME --resend`, with its \
-             database and a time before the backup",
+            "run `outbox reconcile --consumer {} --since TIME --resend`, with a time before the \
+             backup",
             argument(consumer)
         );
         Some(of_consumer(

@@ -137,7 +137,7 @@ impl Report {
         self.backfilled = Some(rows);
         if unmapped > 0 {
             self.warnings.push(format!(
-                "backfilled rows that cannot be mapped: {unmapped}. Hint: `outbox dead list` shows \
+                "backfilled rows that cannot be mapped: {unmapped}. Hint: `outbox failures` shows \
                  their causes once a relay has read them"
             ));
         }

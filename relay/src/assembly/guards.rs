@@ -46,7 +46,7 @@ pub(crate) async fn run(relay: &StoreRelay, opening: Opening) -> Result<(), Rela
     };
     let is_first = opening != Opening::LaterWake;
     if is_first {
-        enforce(relay, check_size_limit(relay, &*admin).await)?;
+        enforce(relay, guard_size_limit(relay, &*admin).await)?;
     }
     if is_first && options.checks_brokers {
         enforce(relay, check_brokers(&brokers).await)?;
@@ -119,13 +119,23 @@ fn enforce(relay: &StoreRelay, result: Result<(), RelayError>) -> Result<(), Rel
     }
 }
 
-/// Rejects a size limit that this login could never enforce.
-async fn check_size_limit(relay: &StoreRelay, admin: &dyn Admin) -> Result<(), RelayError> {
+async fn guard_size_limit(relay: &StoreRelay, admin: &dyn Admin) -> Result<(), RelayError> {
     let (Some(_), Some(maintenance)) = (relay.max_bytes, &relay.options.maintenance) else {
         return Ok(());
     };
+    match check_size_limit(admin, maintenance.retention).await {
+        Err(RelayError::Unfit(text)) => {
+            Err(RelayError::Unfit((relay.store_options.adapt_text)(&text)))
+        }
+        checked => checked,
+    }
+}
+
+/// Rejects a size limit that this login could never enforce beside `retention`.
+#[doc(hidden)]
+pub async fn check_size_limit(admin: &dyn Admin, retention: Duration) -> Result<(), RelayError> {
     let minimum = admin.disk_use().await?.unwrap_or_default().retention_min;
-    if minimum.is_zero() || minimum < maintenance.retention {
+    if minimum.is_zero() || minimum < retention {
         return Ok(());
     }
     let text = format!(
@@ -135,7 +145,7 @@ async fn check_size_limit(relay: &StoreRelay, admin: &dyn Admin) -> Result<(), R
          you accept",
         duration(minimum.as_secs_f64()),
     );
-    Err(RelayError::Unfit((relay.store_options.adapt_text)(&text)))
+    Err(RelayError::Unfit(text))
 }
 
 /// Checks the broker of each destination, for up to 2 s. An unavailable one only causes a warning,

@@ -290,7 +290,7 @@ fn loss_that_the_broker_reveals_alerts_until_the_named_command_has_repaired_it()
     let delete = ["topic", "delete", TOPIC, "--broker", &broker.addr];
     place.run(&delete).ended_with(0);
     send(&place, "a", 5..6);
-    let status = || place.run(&["status"]).stdout.clone();
+    let status = || place.run(&["status", "--wide"]).stdout.clone();
     let command = wait_for("the alert", || {
         let status = status();
         let (_, rest) = status.split_once("went back from offset 5 to 0")?;

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 
 use outbox_operations::verdict::{Check, State};
 
-use crate::commands::verdict::lines;
 use crate::output::thousands;
 
 /// Stores that are named under a problem.
@@ -35,16 +34,11 @@ impl<'a> Groups<'a> {
     }
 
     /// Returns the text of each group: the worst first, and then the largest.
-    pub fn texts(self) -> Vec<String> {
+    pub fn texts(self, lines: fn(&Check) -> String, indent: &str) -> Vec<String> {
         let mut groups: Vec<_> = self.0.into_values().collect();
         groups.sort_by_key(|group| Reverse((group.example.state, group.stores.len())));
-        groups.iter().map(Group::text).collect()
-    }
-}
-
-impl Group<'_> {
-    fn text(&self) -> String {
-        format!("{}         {}\n", lines(self.example), names(&self.stores))
+        let text = |of: &Group<'_>| format!("{}{indent}{}\n", lines(of.example), names(&of.stores));
+        groups.iter().map(text).collect()
     }
 }
 
@@ -84,6 +78,7 @@ mod tests {
     use outbox_core::store_rules::finding;
 
     use super::*;
+    use crate::commands::verdict::lines;
 
     fn check(severity: Severity, text: &str) -> Check {
         finding("waiting", text, Some((severity, String::new()))).into()
@@ -105,7 +100,7 @@ mod tests {
         for (store, check) in &checks {
             groups.add(store, check, None);
         }
-        let texts = groups.texts();
+        let texts = groups.texts(lines, "  ");
         let stores = texts.iter().filter_map(|text| text.lines().last());
         assert_eq!(
             stores.map(str::trim).collect::<Vec<_>>(),
@@ -120,7 +115,7 @@ mod tests {
         for name in &names {
             groups.add(name, &check, Some("db:5432"));
         }
-        let text = groups.texts().concat();
+        let text = groups.texts(lines, "  ").concat();
         assert_eq!(text.lines().count(), 2, "{text}");
         assert!(text.contains("tenant_9 and 990 more"), "{text}");
     }

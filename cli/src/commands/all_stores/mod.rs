@@ -56,7 +56,7 @@ pub async fn run(command: &Command, all: &All<'_>) -> Result<Exit, Problem> {
     match command {
         Command::Migrate(args) => migrate::run(args, all).await,
         Command::Status(args) => verdict::status(args, all).await,
-        Command::Doctor => verdict::doctor(all).await,
+        Command::Doctor(_) => verdict::doctor(all).await,
         Command::Reconcile(args) => reconcile::run(args, all).await,
         Command::Erase(args) => erase::run(args, all).await,
         _ => match plans::change_of(command)? {

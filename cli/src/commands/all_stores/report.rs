@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use super::groups::Groups;
 use super::sweep::{Done, Failure};
+pub use crate::commands::conclusion::paragraphs;
 use crate::commands::verdict::lines;
 use crate::exit::Exit;
 use crate::output::thousands;
@@ -154,6 +155,11 @@ impl<T: Judged> Report<T> {
 
     /// Returns the discovery's problems, and then the stores' problems, worst first.
     pub fn problems(&self) -> Vec<String> {
+        self.problems_as(lines, "         ")
+    }
+
+    /// Like [`Self::problems`]. `lines` shows one, and its stores follow after `indent`.
+    pub fn problems_as(&self, lines: fn(&Check) -> String, indent: &str) -> Vec<String> {
         let mut groups = Groups::default();
         for entry in &self.stores {
             let outage = entry.is_outage.then_some(entry.server.as_str());
@@ -163,7 +169,7 @@ impl<T: Judged> Report<T> {
         }
         let errors = self.discovery_errors.iter();
         let errors = errors.map(|text| lines(&problem_of(Severity::Error, "discovery", text)));
-        errors.chain(groups.texts()).collect()
+        errors.chain(groups.texts(lines, indent)).collect()
     }
 
     /// Returns the number of stores in each state, and how to continue after a failure.
@@ -200,10 +206,4 @@ impl<T: Judged> Report<T> {
 pub fn stores(count: usize) -> String {
     let plural = if count == 1 { "" } else { "s" };
     format!("{} store{plural}", thousands(count as u64))
-}
-
-/// Joins the parts of a report that are not empty.
-pub fn paragraphs(parts: &[String]) -> String {
-    let parts = parts.iter().filter(|part| !part.is_empty());
-    parts.map(String::as_str).collect::<Vec<_>>().join("\n")
 }

@@ -10,12 +10,13 @@ use super::All;
 use super::report::{Judged, Report, paragraphs};
 use super::shared::Shared;
 use crate::args::Status;
+use crate::commands::status::brief::{self, Row};
 use crate::commands::status::totals::Totals;
 use crate::commands::verdict::word;
 use crate::commands::{doctor, status};
 use crate::config::Settings;
 use crate::exit::{Exit, Problem};
-use crate::output::{table, thousands};
+use crate::output::{fitted, table, thousands};
 use crate::store::UnsharedStore;
 use crate::time::short;
 
@@ -43,13 +44,16 @@ impl Judged for doctor::Report {
 }
 
 pub async fn doctor(all: &All<'_>) -> Result<Exit, Problem> {
+    let configured = doctor::start::of_configuration(all.settings).await;
     let report = check_all(all, async |one, store, shared| {
         let (brokers, inboxes) = (shared.brokers(one), shared.inboxes(one, store));
-        doctor::report(&*store.admin, one, &brokers, inboxes).await
+        let (ports, configured) = ((&*store.store, &*store.admin), configured.clone());
+        doctor::report(ports, one, &brokers, inboxes, async { configured }).await
     });
     let (report, _) = report.await;
     all.output.emit(&report, |report| {
-        paragraphs(&[report.problems().concat(), report.summary()])
+        let problems = report.problems().into_iter().rev();
+        paragraphs(&[problems.collect(), report.summary()])
     })?;
     Ok(report.exit(0))
 }
@@ -65,17 +69,25 @@ pub async fn status(args: &Status, all: &All<'_>) -> Result<Exit, Problem> {
     });
     let (report, shared) = report.await;
     all.output.emit(&report, |report| {
-        let mut problems = report.problems();
+        let mut problems = match args.wide {
+            true => report.problems(),
+            false => report.problems_as(brief::problem, "  "),
+        };
         let all = problems.len();
         if all > PROBLEMS_SHOWN {
             problems.truncate(PROBLEMS_SHOWN);
             problems.push(format!("`outbox doctor` lists all {all} problems\n"));
         }
-        paragraphs(&[
-            problems.concat(),
-            overview(report, &shared),
-            report.summary(),
-        ])
+        let rows = rows(report, &shared);
+        if args.wide {
+            return paragraphs(&[problems.concat(), overview(&rows), report.summary()]);
+        }
+        let rows = Vec::from_iter(rows.iter().map(|(name, state, totals, _)| Row {
+            oldest_seconds: totals.oldest_seconds,
+            ..Row::new(name, state.trim_matches('-'), |figure| totals.get(figure))
+        }));
+        let (stores, problems) = (brief::section("Stores", &rows), problems.into_iter().rev());
+        fitted(&paragraphs(&[stores, problems.collect(), report.summary()]))
     })?;
     Ok(report.exit(0))
 }
@@ -92,19 +104,46 @@ async fn check_all<T: Judged>(
     (report, shared)
 }
 
-/// Returns a table of the worst stores, and then those with the largest backlog. Its last rows sum
-/// up the others, and the shared inboxes.
-fn overview(report: &Report<status::Report>, shared: &Shared) -> String {
-    let read = report
-        .stores
-        .iter()
-        .filter_map(|entry| Some((entry, entry.result.as_ref()?)));
-    let mut read: Vec<_> = read.collect();
+/// A store's name, state, figures and relay.
+type Figures = (String, &'static str, Totals, String);
+
+/// Returns the worst stores, and then those with the largest backlog. The last rows sum up the
+/// others, and the shared inboxes.
+fn rows(report: &Report<status::Report>, shared: &Shared) -> Vec<Figures> {
+    let read = report.stores.iter();
+    let mut read = Vec::from_iter(read.filter_map(|entry| Some((entry, entry.result.as_ref()?))));
     if read.is_empty() {
-        return String::new();
+        return Vec::new();
     }
     read.sort_by_cached_key(|(entry, own)| Reverse((entry.state, own.totals().backlog())));
     let (shown, others) = read.split_at(read.len().min(STORES_SHOWN));
+    let shown = shown.iter();
+    let shown = shown.map(|(e, own)| (e.store.clone(), word(e.state), own.totals(), own.relay()));
+    let mut rows = Vec::from_iter(shown);
+    if let Some((worst, _)) = others.first() {
+        let name = format!("({} more)", thousands(others.len() as u64));
+        let totals = others.iter().map(|(_, own)| own.totals());
+        rows.push((name, word(worst.state), totals.sum(), String::new()));
+    }
+    if !shared.inboxes.is_empty() {
+        let is_read = shared.inboxes.iter().all(|inbox| inbox.error.is_none());
+        let state = if is_read { "-" } else { word(State::Unknown) };
+        let totals = shared.inboxes.iter().map(Totals::of_inbox);
+        rows.push((
+            "(shared inboxes)".to_owned(),
+            state,
+            totals.sum(),
+            String::new(),
+        ));
+    }
+    rows
+}
+
+/// Returns the table of `--wide`.
+fn overview(rows: &[Figures]) -> String {
+    if rows.is_empty() {
+        return String::new();
+    }
     let mut table = table([
         "STORE",
         "STATE",
@@ -118,29 +157,15 @@ fn overview(report: &Report<status::Report>, shared: &Shared) -> String {
         "RELAY",
     ]);
     let mut is_exact = true;
-    let mut add = |name: &str, state: &str, totals: Totals, relay: &str| {
+    for (name, state, totals, relay) in rows.iter().cloned() {
         is_exact &= totals.counts.iter().all(|count| count.is_exact);
         let [backlog, waiting, retrying, postponed, blocked, dead] =
             totals.counts.map(Count::short);
         let oldest = totals.oldest_seconds.map_or_else(|| "-".to_owned(), short);
-        let [name, state, relay] = [name, state, relay].map(str::to_owned);
+        let state = state.to_owned();
         table.add_row([
             name, state, backlog, oldest, waiting, retrying, postponed, blocked, dead, relay,
         ]);
-    };
-    for (entry, own) in shown {
-        add(&entry.store, word(entry.state), own.totals(), &own.relay());
-    }
-    if let Some((worst, _)) = others.first() {
-        let name = format!("({} more)", thousands(others.len() as u64));
-        let totals = others.iter().map(|(_, own)| own.totals());
-        add(&name, word(worst.state), totals.sum(), "");
-    }
-    if !shared.inboxes.is_empty() {
-        let is_read = shared.inboxes.iter().all(|inbox| inbox.error.is_none());
-        let state = if is_read { "-" } else { word(State::Unknown) };
-        let totals = shared.inboxes.iter().map(Totals::of_inbox);
-        add("(shared inboxes)", state, totals.sum(), "");
     }
     format!("{table}\n{}", if is_exact { "" } else { status::ESTIMATES })
 }

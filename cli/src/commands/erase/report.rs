@@ -4,6 +4,7 @@ use std::fmt::Write;
 
 use outbox_core::Subject;
 use outbox_operations::erase::Report;
+use outbox_operations::text::count;
 use serde::Serialize;
 use uuid::Uuid;
 
@@ -100,7 +101,21 @@ impl Shown {
                 let _ = write!(text, "\n- {place}: {}.", one.describe());
             }
         }
-        text
+        let messages = count(self.report.erased.messages, "message");
+        let missed = match self.report.not_erased.len() as u64 {
+            0 => String::new(),
+            inboxes => format!(
+                ", but not reach the inboxes of {}",
+                count(inboxes, "destination")
+            ),
+        };
+        text + &match self.report.dry_run {
+            true => format!("\n\nThis would erase {messages}{missed}."),
+            false => format!(
+                "\n\nErased {messages}{}.",
+                missed.replace("not reach", "did not reach")
+            ),
+        }
     }
 
     fn understood(&self) -> String {

@@ -9,6 +9,8 @@ mod roles;
 mod test_message;
 mod topics;
 
+use std::time::Duration;
+
 use outbox_core::{Admin, Destination, Finding};
 use outbox_operations::{difference, fleet};
 
@@ -16,7 +18,7 @@ use super::configured::configuration;
 use super::relay::reject_new_name;
 use crate::args::Init;
 use crate::brokers;
-use crate::config::Settings;
+use crate::config::{DestinationSettings, Settings};
 use crate::exit::{Exit, Problem};
 use crate::output::Output;
 use crate::store::{Backend, IfMissing, backend, is_mysql};
@@ -65,7 +67,10 @@ pub async fn run(args: &Init, output: Output) -> Result<Exit, Problem> {
         report.test_messages = test_message::send(&topic, settings, &open).await?;
     }
     // After the test message, which may have created its topic.
-    report.warnings.extend(missing_topics(settings).await);
+    for destination in &settings.destinations {
+        let missing = missing_topics(destination, brokers::SETUP_TIMEOUT);
+        report.warnings.extend(missing.await);
+    }
     let exit = report.finish();
     output.emit(&report, report::human)?;
     Ok(exit)
@@ -132,17 +137,27 @@ async fn check_brokers(settings: &Settings) -> Result<(), Problem> {
 }
 
 /// Returns a warning for each topic that is listed by name and that its broker lacks.
-async fn missing_topics(settings: &Settings) -> Vec<String> {
-    let mut warnings = Vec::new();
-    for destination in settings.destinations.iter().filter(|d| d.inbox.is_none()) {
-        let patterns = destination.destination.patterns.iter();
-        for topic in patterns.map(|p| p.as_str()).filter(|p| !p.contains('*')) {
-            let expecting = destination.expecting(topic);
-            if let Err(problem) = brokers::check_exactly(&expecting, brokers::SETUP_TIMEOUT).await {
-                let cause = problem.text.split_once(": ").map(|(_, cause)| cause);
-                let cause = cause.unwrap_or(&problem.text);
-                warnings.push(format!("messages of topic {topic:?} will wait: {cause}"));
-            }
+pub(super) async fn missing_topics(
+    destination: &DestinationSettings,
+    timeout: Duration,
+) -> Vec<String> {
+    let patterns = destination.destination.patterns.iter().map(|p| p.as_str());
+    let (topics, mut warnings) = (
+        Vec::from_iter(patterns.filter(|p| !p.contains('*'))),
+        Vec::new(),
+    );
+    // Every topic would fail at a broker that is unavailable.
+    if topics.is_empty()
+        || destination.inbox.is_some()
+        || brokers::check_exactly(destination, timeout).await.is_err()
+    {
+        return warnings;
+    }
+    for topic in topics {
+        if let Err(problem) = brokers::check_exactly(&destination.expecting(topic), timeout).await {
+            let cause = problem.text.split_once(": ").map(|(_, cause)| cause);
+            let cause = cause.unwrap_or(&problem.text);
+            warnings.push(format!("messages of topic {topic:?} will wait: {cause}"));
         }
     }
     warnings

@@ -110,13 +110,11 @@ fn human(states: &[State], scope: &Scope<'_>) -> String {
             ("blocks", text::blocks(entry.behind)),
             ("blocked by", entry.blocked_by.map(|id| id.to_string())),
         ]);
-        let hint = entry
-            .id
-            .filter(|_| Verb::Retry.applies_to(entry))
-            .map(|id| {
-                let retry = scope.command("retry", place.name(), &format!(" {id}"));
-                format!("  Hint: after a fix, run {retry}\n")
-            });
+        let own = entry.id.filter(|_| Verb::Retry.applies_to(entry));
+        let hint = own.or(entry.blocked_by).map(|id| {
+            let retry = scope.command("retry", place.name(), &format!(" {id}"));
+            format!("  Hint: after a fix, run {retry}\n")
+        });
         let (state, error) = (text::state(entry), text::error(entry));
         format!(
             "\n{place}: {state}\n{facts}{error}{}",

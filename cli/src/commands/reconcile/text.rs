@@ -6,6 +6,9 @@ use outbox_reconcile::{Finding, LedgerReport};
 use super::Found;
 use crate::output::{line, table, thousands, wrapped};
 
+/// Ids that are shown of each finding. `--json` has more.
+const EXAMPLES_SHOWN: usize = 3;
+
 /// Returns all but the verdict. Counts that are zero are left out.
 pub(super) fn report(compared: Found<'_>, with_examples: bool) -> String {
     let report = compared.report;
@@ -79,7 +82,7 @@ fn found(ledger: &LedgerReport, with_examples: bool) -> String {
         (Finding::Dead, ledger.dead),
     ] {
         let examples = ledger.examples.iter().filter(|e| e.finding == finding);
-        let examples = Vec::from_iter(examples.filter(|_| with_examples));
+        let examples = Vec::from_iter(examples.filter(|_| with_examples).take(EXAMPLES_SHOWN));
         for example in &examples {
             let at = example.at.map(time).unwrap_or_default();
             text += &format!("  {:<11} {}  {at}\n", finding.as_str(), example.id);

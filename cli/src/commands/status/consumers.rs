@@ -10,6 +10,7 @@ use outbox_operations::failures::consumer_of;
 use outbox_operations::status::Overview;
 
 use super::Waiting;
+use super::brief::Row;
 use crate::output::{table, thousands};
 use crate::time::short;
 
@@ -62,6 +63,12 @@ pub fn human(overview: &Overview, waiting: &Waiting) -> String {
         "CONSUMER", "TOPIC", "TYPE", "APPLIED", "FAILED", "MEAN", "LONGEST",
     ];
     text + &section(header, all.iter().flat_map(Consumer::types))
+}
+
+/// Returns a row for each consumer.
+pub fn brief(overview: &Overview, waiting: &Waiting) -> Vec<Row> {
+    let all = consumers(overview, waiting);
+    all.iter().map(Consumer::brief).collect()
 }
 
 fn section<const N: usize>(header: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
@@ -191,22 +198,37 @@ impl Consumer<'_> {
         }
     }
 
+    fn brief(&self) -> Row {
+        let lag = self.lag.cloned().unwrap_or_default();
+        let tallies = self.destinations.iter();
+        let ages = tallies.filter_map(|(_, tally)| tally.oldest_waiting_seconds);
+        let ages = ages.chain(lag.behind_seconds.map(|age| age as f64));
+        let mut row = Row::new(self.name, self.state(), |of| self.count(of));
+        let running = self.queue.running();
+        row.counts
+            .extend((running > 0).then(|| format!("{} in a handler", thousands(running))));
+        Row {
+            oldest_seconds: ages.reduce(f64::max),
+            per_second: self.queue.applied_per_second().or(lag.applied_per_second),
+            empty_in_seconds: lag.empty_in_seconds(),
+            ..row
+        }
+    }
+
     fn row(&self) -> [String; 15] {
-        let (queue, lag) = (&self.queue, self.lag.cloned().unwrap_or_default());
-        let ages = self
-            .destinations
-            .iter()
-            .filter_map(|(_, tally)| tally.oldest_waiting_seconds);
-        let oldest = ages.chain(lag.behind_seconds.map(|age| age as f64));
-        let rate = queue.applied_per_second().or(lag.applied_per_second);
+        let (queue, lag, brief) = (
+            &self.queue,
+            self.lag.cloned().unwrap_or_default(),
+            self.brief(),
+        );
         let names = Vec::from_iter(self.destinations.iter().map(|(d, _)| &*d.name));
         let read = |count| or_dash(self.is_read.then(|| thousands(count)));
         [
             self.name.to_owned(),
             self.state().to_owned(),
             self.count(Figure::Waiting).short(),
-            or_dash(oldest.reduce(f64::max).map(short)),
-            or_dash(rate.map(|rate| format!("{rate:.0}"))),
+            or_dash(brief.oldest_seconds.map(short)),
+            or_dash(brief.per_second.map(|rate| format!("{rate:.0}"))),
             or_dash(lag.empty_in_seconds().map(short)),
             self.count(Figure::Pending).short(),
             read(queue.running()),

@@ -1,4 +1,4 @@
-//! The destinations in `outbox status`.
+//! The destinations in `outbox status --wide`.
 
 use chrono::SecondsFormat;
 use outbox_core::{DestinationStatus, Figure, LeadState, Tally, UnroutedStatus};

@@ -43,6 +43,12 @@ impl Totals {
         consumers.sum()
     }
 
+    /// Returns zero for a figure that is not summed.
+    pub fn get(&self, figure: Figure) -> Count {
+        let at = FIGURES.iter().position(|known| *known == figure);
+        at.map_or_else(Count::default, |at| self.counts[at])
+    }
+
     pub fn backlog(&self) -> u64 {
         self.counts[0].value
     }

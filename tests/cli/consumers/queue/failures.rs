@@ -51,7 +51,7 @@ async fn hints_lead_from_status_to_the_trace_and_the_repair(flavor: Option<Flavo
     );
     inbox.call(&record).await;
 
-    let status = shop.prints("status", "the bank is down");
+    let status = shop.prints("status --wide", "the bank is down");
     assert!(!status.contains("LED BY"), "a pair is one row: {status}");
     let listed = shop.prints(
         &hinted(&status, "failures"),

@@ -56,7 +56,7 @@ on_each_server!(another_database_is_found_by_configuration_or_flag);
 
 /// Returns the column `RETRYING` of these rows in the table of all stores.
 fn retrying<const N: usize>(shop: &Shop, names: [&str; N]) -> [String; N] {
-    let status = shop.prints("status", "STORE");
+    let status = shop.prints("status --wide", "STORE");
     names.map(|name| {
         let (_, row) = status.split_once(&format!("\n {name} ")).expect(&status);
         row.split_whitespace().nth(4).expect(&status).to_owned()

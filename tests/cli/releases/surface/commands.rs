@@ -41,6 +41,11 @@ impl Help {
                 2 if in_commands && head.starts_with(char::is_lowercase) => {
                     help.commands.push(head.to_owned());
                 }
+                // A group that only names its commands.
+                2 if in_commands && head.starts_with(char::is_uppercase) => {
+                    let names = entry[head.len()..].trim_start().split(", ");
+                    help.commands.extend(names.map(str::to_owned));
+                }
                 2 if head.starts_with(['<', '[']) => help.arguments += 1,
                 2 | 6 if head.starts_with('-') => {
                     let names = head.split([',', ' ']).filter(|word| word.starts_with('-'));

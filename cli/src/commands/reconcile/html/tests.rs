@@ -68,18 +68,17 @@ fn verdict_states_its_numbers() {
     let mut report = report();
     let ok = "OK: 0 of 7,000 committed messages missing";
     assert_eq!(verdict_of(&report), ok);
-    assert!(page(&report).contains("Result: nothing is missing."));
+    assert!(page(&report).contains("Result: 0 missing, of 7,000 committed messages."));
 
     let mut unseen = Unseen::default();
     (unseen.pruned, unseen.absent_seqs) = (vec![4], 3);
     let partial = page_with(&report, &unseen, false);
     assert!(partial.contains(&format!("{ok}, 4 pruned")), "{partial}");
-    assert!(partial.contains("but 4 were pruned, and not seen; 3 seq(s) have no message"));
     assert!(page_with(&report, &unseen, true).contains("<h2>Unknown: "));
 
     unseen.has_dropped_partition = true;
     let dropped = page_with(&report, &unseen, false);
-    assert!(dropped.contains("<h2>Unknown: ") && dropped.contains("a dropped partition"));
+    assert!(dropped.contains("<h2>Unknown: "), "{dropped}");
 
     report.ledgers[0].unknown = 2;
     assert_eq!(
@@ -111,7 +110,7 @@ fn message_that_two_ledgers_lack_counts_once_in_the_verdict() {
 }
 
 #[test]
-fn totals_equal_the_verdict_line_of_the_terminal() {
+fn totals_are_summed_over_the_outbox_and_the_ledgers() {
     let mut report = report();
     (report.outbox.dead, report.outbox.waiting) = (1, 2);
     let ledger = &mut report.ledgers[0];
@@ -122,9 +121,8 @@ fn totals_equal_the_verdict_line_of_the_terminal() {
         unseen: &Unseen::default(),
         strict: false,
     };
-    let line = "failed: 7,000 committed, 7,000 arrived, 4 missing, 8 unexpected, 17 dead, \
-                32 undecided, 66 pending";
-    assert_eq!(found.numbers(), line);
+    let sums = found.sums().into_iter().map(|(_, sum)| sum);
+    assert_eq!(Vec::from_iter(sums), [7_000, 7_000, 4, 8, 17, 32, 66]);
     assert!(
         page(&report).contains("<dt>undecided<dd class=\"problem\">32</div><div><dt>pending<dd>66")
     );
@@ -207,5 +205,5 @@ fn names_stay_text() {
     };
     let page = page(&report);
     assert!(!page.contains("<script") && !page.contains('\u{1b}'));
-    assert_eq!(page.matches("&lt;script&gt;&quot;&amp;").count(), 8);
+    assert_eq!(page.matches("&lt;script&gt;&quot;&amp;").count(), 7);
 }
