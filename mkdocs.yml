@@ -66,6 +66,8 @@ nav:
       - operations/upgrading.md
       - operations/retention.md
       - operations/reconcile.md
+      - guides/lost-messages.md
+      - guides/audit.md
   - Brokers:
       - brokers/README.md
       - brokers/inbox.md
