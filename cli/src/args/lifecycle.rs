@@ -9,7 +9,7 @@ use crate::time::Moment;
 
 #[derive(Debug, Subcommand)]
 pub enum Lifecycle {
-    /// Show what fails in handlers and at destinations, with errors and stack traces
+    /// Show what fails in handlers and at destinations, and why
     Failures(Failures),
     /// Follow one message from its commit to each handler
     Show {

@@ -30,24 +30,17 @@ pub(super) fn human(all: &[&Grouped], act: &str) -> String {
     };
     let rest = ["TOPIC", "FIRST", "LAST", "CAUSE", "EXAMPLE"];
     let mut table = table([&["GROUP", "MESSAGES"][..], place, &rest].concat());
-    let time = |at: Option<DateTime<Utc>>| {
-        at.map_or_else(
-            || "-".to_owned(),
-            |at| at.to_rfc3339_opts(SecondsFormat::Secs, true),
-        )
-    };
+    let time = |at: DateTime<Utc>| at.to_rfc3339_opts(SecondsFormat::Secs, true);
     for group in groups {
         let (messages, place) = (thousands(group.messages), group.place.name().to_owned());
         let mut cells = vec![group.group.clone(), messages, place];
         cells.extend(group.state.map(|state| state.to_string()));
         cells.extend([
             group.topic.clone(),
-            time(group.first),
-            time(group.last),
+            group.first.map_or("-".to_owned(), time),
+            group.last.map_or("-".to_owned(), time),
             group.cause.clone(),
-            group.example["id"]
-                .as_str()
-                .map_or_else(|| group.example["id"].to_string(), ToOwned::to_owned),
+            group.example["id"].to_string().replace('"', ""),
         ]);
         table.add_row(cells);
     }

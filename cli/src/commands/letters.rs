@@ -195,22 +195,18 @@ fn report_unaudited(audited: Result<(), Error>) {
 async fn list(args: &LettersList, at: Inbox<'_>) -> Result<(), Problem> {
     let (inbox, mut filter) = (at.letters, filter(&args.filter));
     filter.applied_since = args.all;
-    let completed = async |text: String| match text.as_str() {
-        "none" => notes::with_others(
-            text,
-            &notes::anywhere(at.start).await,
-            "no dead letter matches",
-        ),
-        _ => text,
+    let completed = async |text: String| {
+        if text != "none" {
+            return text;
+        }
+        let others = notes::anywhere(at.start).await;
+        notes::with_others(text, &others, "no dead letter matches")
     };
     if args.groups {
         let grouped = at.read(letters::groups(inbox, &filter)).await?;
         let act = "Hint: redrive one group with `outbox dead redrive --group GROUP`";
-        let text = completed(groups::human(
-            &[&grouped],
-            &hints::usable(act, at.start.settings),
-        ))
-        .await;
+        let act = hints::usable(act, at.start.settings);
+        let text = completed(groups::human(&[&grouped], &act)).await;
         return at.start.output.emit(&grouped, |_| text);
     }
     let listed = letters::list(inbox, &filter, args.after, args.limit as usize);

@@ -323,27 +323,9 @@ fn bytes_of(edited: &Value, original: &[u8]) -> Vec<u8> {
     match edited {
         Value::String(text) if !was_json => text.clone().into_bytes(),
         Value::Object(object) if !was_json => match object.get("hex").and_then(Value::as_str) {
-            Some(hex) => from_hex(hex).unwrap_or_else(|| edited.to_string().into_bytes()),
+            Some(hex) => hex::decode(hex).unwrap_or_else(|_| edited.to_string().into_bytes()),
             None => unwrapped(edited).into_bytes(),
         },
         edited => unwrapped(edited).into_bytes(),
-    }
-}
-
-fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let digits = text.as_bytes().chunks(2);
-    let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
-    (text.len().is_multiple_of(2)).then(|| digits.map(byte).collect())?
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn bytes_are_what_their_digits_say() {
-        assert_eq!(from_hex("ff00"), Some(vec![255, 0]));
-        assert_eq!(from_hex("f"), None);
-        assert_eq!(from_hex("zz"), None);
     }
 }

@@ -98,11 +98,8 @@ pub async fn groups(
         if filter.is_retrying() {
             facts.failed_at = facts.created_at;
         }
-        counter.count(
-            Place::Destination(row.destination.clone()),
-            facts,
-            json!(row.id),
-        );
+        let place = Place::Destination(row.destination.clone());
+        counter.count(place, facts, json!(row.id));
     };
     // One destination at a time, because stores index the records by destination.
     let destinations = match destination {

@@ -60,8 +60,7 @@ pub(super) fn difference(path: &str, before: &Value, after: &Value) -> Vec<Step>
     steps
 }
 
-/// Applies all steps, or reports the one that fails. Each limit is checked before the step that
-/// would exceed it.
+/// Applies all steps, or reports the one that fails or would exceed a limit.
 pub(super) fn patch(document: &mut Value, steps: &[Step]) -> Result<(), String> {
     if steps.len() > STEPS_MAX {
         return Err(format!(
@@ -71,34 +70,24 @@ pub(super) fn patch(document: &mut Value, steps: &[Step]) -> Result<(), String> 
     let (mut carried, carried_max) = (0, CARRIED_BYTES_MAX.max(document.to_string().len()));
     for step in steps {
         match step {
-            Step::Add { path, value } | Step::Replace { path, value } => check_depth(path, value)?,
-            Step::Move { from, path } | Step::Copy { from, path } => {
-                let value = document.pointer(from).ok_or_else(|| nothing(from))?;
-                check_depth(path, value)?;
-                carried += value.to_string().len();
-                if carried > carried_max {
-                    return Err(
-                        "the patch copies or moves more than 2 MiB, and more than the \
-                         message has. Hint: copy smaller values"
-                            .to_owned(),
-                    );
-                }
-            }
-            Step::Remove { .. } | Step::Test { .. } => {}
-        }
-        match step {
             Step::Add { path, value } => add(document, path, value.clone())?,
             Step::Remove { path } => drop(remove(document, path)?),
             Step::Replace { path, value } => {
+                check_depth(path, value)?;
                 *document.pointer_mut(path).ok_or_else(|| nothing(path))? = value.clone();
             }
-            Step::Move { from, path } => {
-                let moved = remove(document, from)?;
-                add(document, path, moved)?;
-            }
-            Step::Copy { from, path } => {
-                let copied = document.pointer(from).ok_or_else(|| nothing(from))?.clone();
-                add(document, path, copied)?;
+            Step::Move { from, path } | Step::Copy { from, path } => {
+                let value = match step {
+                    Step::Move { .. } => remove(document, from)?,
+                    _ => document.pointer(from).ok_or_else(|| nothing(from))?.clone(),
+                };
+                carried += value.to_string().len();
+                if carried > carried_max {
+                    let text = "the patch copies or moves more than 2 MiB, and more than the \
+                                message has. Hint: copy smaller values";
+                    return Err(text.to_owned());
+                }
+                add(document, path, value)?;
             }
             Step::Test { path, value } => match document.pointer(path) {
                 Some(found) if found == value => {}
@@ -143,18 +132,12 @@ fn parent_of<'a>(document: &'a mut Value, path: &str) -> Result<(&'a mut Value, 
 }
 
 fn add(document: &mut Value, path: &str, value: Value) -> Result<(), String> {
+    check_depth(path, &value)?;
     match parent_of(document, path)? {
         (Value::Object(object), name) => drop(object.insert(name, value)),
-        (Value::Array(array), at) => {
-            let at = if at == "-" {
-                array.len()
-            } else {
-                index(&at, path)?
-            };
-            if at > array.len() {
-                return Err(nothing(path));
-            }
-            array.insert(at, value);
+        (Value::Array(array), at) if at == "-" => array.push(value),
+        (Value::Array(array), at) if index(&at, path)? <= array.len() => {
+            array.insert(index(&at, path)?, value);
         }
         _ => return Err(nothing(path)),
     }

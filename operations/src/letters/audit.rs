@@ -59,9 +59,7 @@ impl RedrivePlan {
         for (consumer, (ids, tally)) in &self.letters.consumers {
             let first = ids.first().copied().unwrap_or_default();
             if has_broker || inbox.redrive(first, None, true).await? != QueuedLetter::NeedsBroker {
-                tally
-                    .record(admin, "redrive", consumer, ids.len(), None)
-                    .await?;
+                (tally.record(admin, "redrive", consumer, ids.len(), None)).await?;
             }
         }
         Ok(())
@@ -72,9 +70,7 @@ impl ForgetPlan {
     /// Writes a record for each consumer to the audit log of `admin`. Call it before the deletion.
     pub async fn audit(&self, _inbox: &dyn InboxAdmin, admin: &dyn Admin) -> Result<(), Error> {
         for (consumer, (ids, tally)) in &self.letters.consumers {
-            tally
-                .record(admin, "forget", consumer, ids.len(), None)
-                .await?;
+            (tally.record(admin, "forget", consumer, ids.len(), None)).await?;
         }
         Ok(())
     }

@@ -243,11 +243,8 @@ impl RedrivePlan {
             let mut letters = Vec::new();
             for &id in ids {
                 seq += 1;
-                letters.extend(
-                    self.read(inbox, id, seq, &mut done)
-                        .await?
-                        .map(|read| read.0),
-                );
+                let read = self.read(inbox, id, seq, &mut done).await?;
+                letters.extend(read.map(|(letter, _)| letter));
             }
             for letters in letters.chunk_by(same_consumer) {
                 republish(broker, inbox, letters, &mut done.redriven).await?;

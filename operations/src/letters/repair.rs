@@ -200,11 +200,8 @@ pub(crate) async fn redrive(
             let reason = "no broker was given".to_owned();
             return Err(Error::Unredrivable { id, reason });
         };
-        done.extend(
-            RedrivePlan::of(&rest, patch)
-                .execute(inbox, broker, &|_| {})
-                .await?,
-        );
+        let plan = RedrivePlan::of(&rest, patch);
+        done.extend(plan.execute(inbox, broker, &|_| {}).await?);
     }
     for left in &done.left {
         result.fail(None, &left.reason);

@@ -114,9 +114,9 @@ impl<'a> Destination<'a> {
                     checked.waiting +=
                         u64::from(edits.any(|e| e.destination == self.name && e.waits));
                 }
+                done += 1;
+                progress(Stage::Checking.at(done, messages.len() as u64));
             }
-            done += part.len() as u64;
-            progress(Stage::Checking.at(done, messages.len() as u64));
         }
         Ok(checked)
     }
@@ -136,7 +136,8 @@ impl<'a> Destination<'a> {
             if stop.is_cancelled() {
                 break;
             }
-            for message in self.read(part).await? {
+            for (done, message) in (read as u64 + 1..).zip(self.read(part).await?) {
+                progress(Stage::Editing.at(done, messages.len() as u64));
                 if let Some((_, after)) = self.patched(&message, patch, payload_max)? {
                     bytes += after.payload.len();
                     batch.push(Edit {
@@ -153,7 +154,6 @@ impl<'a> Destination<'a> {
                     .edit(self.name, &std::mem::take(&mut batch))
                     .await?;
                 (passed, bytes) = (read, 0);
-                progress(Stage::Editing.at(passed as u64, messages.len() as u64));
             }
         }
         Ok((passed, count))

@@ -215,11 +215,9 @@ impl Filter {
         let failed = self.window()?;
         let (mut rows, mut examined, mut next) = (Vec::new(), 0, Some(after));
         while let Some(position) = next.filter(|_| rows.len() < limit && examined < EXAMINED_MAX) {
-            let (read, mut last);
-            (read, next) = source
-                .after(position, (examined as usize).clamp(200, PAGE_ROWS))
-                .await?;
-            last = position;
+            let (mut last, size, read);
+            (last, size) = (position, (examined as usize).clamp(200, PAGE_ROWS));
+            (read, next) = source.after(position, size).await?;
             for row in read {
                 if rows.len() == limit {
                     next = Some(last);

@@ -71,10 +71,8 @@ struct Causes {
 
 pub(super) async fn groups(args: &DeadGroups, opened: Opened<'_>) -> Result<Exit, Problem> {
     let (settings, admin, output) = (opened.settings, opened.admin, opened.output);
-    let (destination, mut filter) = (
-        args.destination.as_deref(),
-        filter(&args.filter, args.state)?,
-    );
+    let destination = args.destination.as_deref();
+    let mut filter = filter(&args.filter, args.state)?;
     let mut causes = Causes {
         selected: dead::groups(admin, destination, &filter).await?,
         retrying: None,
@@ -83,27 +81,22 @@ pub(super) async fn groups(args: &DeadGroups, opened: Opened<'_>) -> Result<Exit
         filter.retrying = true;
         causes.retrying = Some(dead::groups(admin, destination, &filter).await?);
     }
-    let all: Vec<_> = [&causes.selected]
-        .into_iter()
-        .chain(&causes.retrying)
-        .collect();
+    let all = Vec::from_iter(std::iter::once(&causes.selected).chain(&causes.retrying));
+    let is_empty = all.iter().all(|grouped| grouped.messages() == 0);
     let mut hint = String::new();
     if causes.selected.groups.iter().any(is_dead) {
         hint.push_str(
             "Hint: resend one group with `outbox dead resend -d DESTINATION --group GROUP`\n",
         );
     }
-    if all
-        .iter()
-        .any(|grouped| !grouped.groups.iter().all(is_dead))
-    {
+    if !all.iter().flat_map(|one| &one.groups).all(is_dead) {
         hint.push_str(
             "Hint: retry one group now with `outbox dead retry -d DESTINATION --group GROUP`. \
              `dead edit` and `dead discard` take --group too\n",
         );
     }
     let mut text = groups::human(&all, hints::usable(&hint, settings).trim_end());
-    if !output.json && all.iter().all(|grouped| grouped.messages() == 0) {
+    if !output.json && is_empty {
         let count = retrying::count(admin, destination).await?;
         if let Some(summary) = retrying::summary(&count) {
             let hint = hints::usable("Hint: `outbox dead groups` shows their causes", settings);
@@ -112,7 +105,7 @@ pub(super) async fn groups(args: &DeadGroups, opened: Opened<'_>) -> Result<Exit
     }
     let others = notes::at_consumers(opened.into(), destination).await;
     output.emit(&causes, |_| notes::with_others(text, &others, NONE_HERE))?;
-    if others.is_empty() && all.iter().all(|grouped| grouped.messages() == 0) {
+    if others.is_empty() && is_empty {
         let hint = "Hint: `outbox dead letters --groups` shows what consumers have dead-lettered";
         output.note(&hints::usable(hint, settings));
     }
