@@ -130,11 +130,11 @@ class Shop:
         listed = re.findall(r"[0-9a-f-]{36}", (self.directory / "ids.csv").read_text())
         return done.returncode, json.loads(done.stdout)["verdict"], set(map(uuid.UUID, listed))
 
-    def expect_loss(self, lost, flags=""):
+    def expect_loss(self, lost, flags="", then="ok"):
         assert self.reconcile(flags) == (1, "failed", lost)
         repair = shell(f"outbox reconcile --resend --wait --yes {flags}", self.directory)
         assert repair.returncode == 0, repair.stdout + repair.stderr
-        assert repair.stdout.splitlines()[-1].startswith("verdict: ok"), repair.stdout
+        assert repair.stdout.splitlines()[-1].startswith(f"verdict: {then}"), repair.stdout
         assert sorted(self.billed()) == sorted(self.committed)
 
 
@@ -206,7 +206,8 @@ def test_late_subscriber_misses_only_what_follows_its_start(shop):
     lost = shop.lose()
     shop.start(client_config={"auto.offset.reset": "latest"})
     shop.committed = [id for id in shop.committed if id not in skipped]
-    shop.expect_loss(lost)
+    # Kafka has also deleted the skipped messages, which no known consumer has.
+    shop.expect_loss(lost, then="unknown")
 
 
 @pytest.mark.parametrize("broker", ["kafka"], indirect=True)
@@ -239,6 +240,7 @@ def test_guide_audits_a_poller(db, tmp_path):
     db.execute("insert into events (body) select '{}' from generate_series(1, 100)")
     # The poller has skipped three rows, and has yet to read the last five.
     db.execute("create table received as select id from events where n % 30 <> 0 and n <= 95")
+    assert run("outbox relay --once").returncode == 0
     compared = run(compare)
     assert compared.stdout.splitlines()[-1].startswith("verdict: failed: 3 missing"), compared
     skipped = {str(id) for (id,) in db.execute("select id from events where n % 30 = 0")}

@@ -36,7 +36,8 @@ pub enum Error {
 
     /// A request selects no message.
     #[error(
-        "{} at {destination:?}: no message matches. Hint: run `outbox dead list`",
+        "{} at {destination:?}: no message matches. Hint: check the selection; `outbox dead \
+         list` shows the failed messages",
         .action.as_str()
     )]
     NoMatch {

@@ -104,7 +104,8 @@ impl ConsumerHealth {
                 "lost",
                 format!(
                     "missed {} that the broker deleted unread. Hint: run `outbox reconcile \
-                 --resend`, and raise the topic's retention",
+                 --resend --wait`, and raise the topic's retention. This stays for a day, also \
+                 after the repair",
                     count(self.lost, "record")
                 ),
             ));

@@ -188,7 +188,7 @@ async fn close_the_hole<I: Inbox>(store: &str, url: &str, inbox: &I) {
     );
     assert_eq!(well["ledgers"][1]["arrived"], MESSAGES, "{well}");
     let page = std::fs::read_to_string(place.path().join("report.html")).expect("a page");
-    assert!(page.contains("nothing is missing"), "{page}");
+    assert!(page.contains("OK: 0 of"), "{page}");
 }
 
 #[tokio::test]

@@ -189,7 +189,7 @@ fn status_fits_80_columns_and_ends_with_the_next_command() {
         "{text}"
     );
     assert!(text.contains("are not watched"), "{text}");
-    assert!(text.contains("\nNext: `outbox resume"), "{text}");
+    assert!(text.contains("\nNext: `outbox relay`"), "{text}");
 }
 
 #[test]

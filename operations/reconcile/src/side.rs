@@ -147,8 +147,9 @@ impl Side {
             notes.extend(self.notes.iter().cloned());
             notes.push(format!(
                 "{name} lacks {}, and nothing shows whether it lost or pruned them; the oldest is \
-                 {id} (seq {seq}). Hint: pass a later --since, or resend them with {}--resend \
-                 --undecided. A consumer applies one twice if its inbox has pruned it",
+                 {id} (seq {seq}). Hint: if a consumer that is not compared here needs them, \
+                 resend them with {}--resend --undecided. It applies one twice if its inbox has \
+                 pruned it. If none does, pass a later --since",
                 messages(count),
                 self.selection()
             ));

@@ -14,7 +14,6 @@ use uuid::Uuid;
 
 use super::Check;
 use super::consumers::of_consumer;
-use super::handlers::argument;
 use crate::Error;
 
 /// A loss that is not repaired is reported for this long.
@@ -99,16 +98,13 @@ impl Landmark {
             self.id,
             self.applied_at.to_rfc3339_opts(SecondsFormat::Secs, true)
         );
-        let hint = format!(
-            "run `outbox reconcile --consumer {} --since TIME --resend`, with a time before the \
-             backup",
-            argument(consumer)
-        );
+        let hint = "run `outbox reconcile --since TIME --resend --wait`, with a time before the \
+                    backup";
         Some(of_consumer(
             consumer,
             (Severity::Warning, "restored"),
             &text,
-            &hint,
+            hint,
         ))
     }
 }

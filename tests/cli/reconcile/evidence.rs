@@ -76,9 +76,18 @@ fn lose(place: &Place, work: impl FnOnce()) {
 
 /// Returns the verdict with the missing, undecided and pruned messages, and checks the exit status.
 fn found(place: &Place, arguments: &[&str]) -> (String, [u64; 3]) {
+    found_with(place, arguments, FAILED)
+}
+
+/// `unless_ok` is the exit status of the other verdicts.
+fn found_with(place: &Place, arguments: &[&str], unless_ok: i32) -> (String, [u64; 3]) {
     let ran = reconcile(place, &[arguments, &["--json"]].concat());
     let report = ran.json();
-    ran.ended_with(if report["verdict"] == "ok" { 0 } else { FAILED });
+    ran.ended_with(if report["verdict"] == "ok" {
+        0
+    } else {
+        unless_ok
+    });
     let ledger = &report["ledgers"][0];
     assert_eq!(ledger["undecided"], ledger["unknown"], "{report}");
     let counts = [&ledger["missing"], &report["undecided"], &report["pruned"]];
@@ -124,9 +133,9 @@ fn partition_that_was_pruned_past_a_message_excuses_it() {
     deliver(&place, "a", 0..20);
     deliver(&place, "b", 0..2);
     trim(&place, "a", 18);
-    assert_eq!(found(&place, &[]), ("ok".into(), [0, 0, 18]));
+    assert_eq!(found_with(&place, &[], 0), ("unknown".into(), [0, 0, 18]));
     let text = reconcile(&place, &[]).stdout.clone();
-    assert!(text.contains("18 were pruned, and not seen"), "{text}");
+    assert!(text.contains("broker has pruned 18 messages"), "{text}");
     assert_eq!(found(&place, &["--fail-on-unknown"]).0, "unknown");
 }
 
@@ -158,7 +167,10 @@ async fn only_a_complete_prune_of_an_inbox_excuses_a_message() {
     assert_eq!(found(&place, &arguments), ("unknown".into(), [0, 1, 0]));
     run("delete from outbox_inbox where accepted_at < (select up_to from outbox_inbox_pruned)")
         .await;
-    assert_eq!(found(&place, &arguments), ("ok".into(), [0, 0, 10]));
+    assert_eq!(
+        found_with(&place, &arguments, 0),
+        ("unknown".into(), [0, 0, 10])
+    );
 }
 
 #[tokio::test]
@@ -169,18 +181,13 @@ async fn later_consumer_passes_unless_something_suggests_a_loss() {
     let all = ids(&place);
     let from_2023 = Uuid::from_u128(0x018b_0000_0000_7000_8000_0000_0000_0000);
     let pruned = "insert into outbox_inbox_pruned values ('billing', 1)";
-    for (name, applied, sql, verdict, undecided) in [
-        ("later", all[2..].to_vec(), "", "ok", 2),
-        ("hole", [&all[2..5], &all[6..]].concat(), "", "unknown", 3),
-        ("emptied", all[8..].to_vec(), "", "unknown", 8),
-        ("old", all[2..].to_vec(), pruned, "unknown", 2),
-        (
-            "backlog",
-            [&all[2..], &[from_2023]].concat(),
-            "",
-            "failed",
-            2,
-        ),
+    let (hole, backlog) = ([&all[2..5], &all[6..]], [&all[2..], &[from_2023]]);
+    for (name, applied, sql, (verdict, exit), [missing, undecided]) in [
+        ("later", all[2..].to_vec(), "", ("unknown", 0), [0, 2]),
+        ("hole", hole.concat(), "", ("failed", 1), [1, 2]),
+        ("emptied", all[8..].to_vec(), "", ("unknown", 1), [0, 8]),
+        ("old", all[2..].to_vec(), pruned, ("failed", 1), [2, 0]),
+        ("backlog", backlog.concat(), "", ("failed", 1), [2, 0]),
     ] {
         let pool = outbox_sqlite::pool(place.path().join(name)).await;
         let pool = pool.expect("opens");
@@ -189,11 +196,10 @@ async fn later_consumer_passes_unless_something_suggests_a_loss() {
         apply(&inbox, &applied).await;
         sqlx::raw_sql(sql).execute(&pool).await.expect("run");
         let arguments = ["--inbox", &format!("sqlite:{name}"), "--late", "1ms"];
-        let expected = (verdict.into(), [0, undecided, 0]);
-        assert_eq!(found(&place, &arguments), expected, "{name}");
+        let expected = (verdict.into(), [missing, undecided, 0]);
+        assert_eq!(found_with(&place, &arguments, exit), expected, "{name}");
         let text = reconcile(&place, &arguments).stdout.clone();
-        let may_be_new = matches!(name, "later" | "emptied");
-        assert_eq!(text.contains("started after them"), may_be_new, "{text}");
+        assert_eq!(text.contains("billing=beginning"), undecided > 0, "{text}");
     }
 }
 
@@ -252,9 +258,9 @@ async fn large_inbox_is_read_by_id_and_says_what_it_skipped() {
 #[tokio::test]
 async fn verdict_does_not_vouch_for_rows_that_were_deleted_unsent() {
     for (deleted, said) in [
-        ("11 and 20", "10 seq(s) have no message"),
-        ("21 and 30", "10 seq(s) have no message"),
-        ("1 and 10", "no longer has the start of the range"),
+        ("11 and 20", "10 seq(s) of this range have no message"),
+        ("21 and 30", "10 seq(s) of this range have no message"),
+        ("1 and 10", "the outbox has no message"),
     ] {
         let place = Place::new();
         configure(&place, "log:./log");
@@ -268,10 +274,7 @@ async fn verdict_does_not_vouch_for_rows_that_were_deleted_unsent() {
             .expect("deleted");
         place.run(&["relay", "--once"]).ended_with(0);
         let text = reconcile(&place, &[]).ended_with(0).stdout.clone();
-        assert!(
-            text.contains(said) && !text.contains("nothing is missing"),
-            "{text}"
-        );
+        assert!(text.contains(said), "{text}");
     }
 }
 
@@ -304,4 +307,23 @@ fn loss_that_the_broker_reveals_alerts_until_the_named_command_has_repaired_it()
         (!status().contains("went back")).then_some(())
     });
     relay.terminate().ended_with(0);
+}
+
+#[test]
+fn missing_ids_of_every_destination_go_to_one_file() {
+    let place = Place::new();
+    let destination = |name: &str| {
+        format!("[[destination]]\nname = {name:?}\ntopics = [\"*\"]\nbroker = \"log:./{name}\"\n")
+    };
+    let store = "[store]\nurl = \"sqlite:./outbox.db\"\n";
+    let settings = [store.to_owned(), destination("log"), destination("other")];
+    place.write("outbox.toml", settings.concat());
+    place.run(&["migrate"]).ended_with(0);
+    deliver(&place, "a", 0..2);
+    lose(&place, || deliver(&place, "a", 2..5));
+    let file = place.write("missing.csv", "from an earlier run\n");
+    let ran = place.run(&["reconcile", "--missing-ids", &file]);
+    ran.ended_with(FAILED);
+    let written = std::fs::read_to_string(place.path().join(file)).expect("written");
+    assert_eq!(written.lines().count(), 3, "{written}");
 }

@@ -37,9 +37,11 @@ impl Ending {
     }
 }
 
-/// Prints the report, and returns what follows it.
+/// Prints the report, and returns what follows it. The first destination replaces the file of
+/// missing IDs, and the others add to it.
 pub async fn reconcile(
     args: &Reconcile,
+    is_first: bool,
     compared: &Compared<'_>,
     output: Output,
 ) -> Result<Ending, Problem> {
@@ -54,7 +56,7 @@ pub async fn reconcile(
     }
     let mut printed = text::report(summary.found(), !(args.resend && args.consent.yes));
     if let Some(path) = &args.missing_ids {
-        write_ids(path, &missing)?;
+        write_ids(path, &missing, is_first)?;
         printed += &format!(
             "\nWrote {} to {}\n",
             count(missing.count(), "ID"),
@@ -154,10 +156,13 @@ async fn confirm(
     if let Some(stalled) = repair.wait(timeout).await? {
         let (who, next) = match stalled {
             Stalled::Consumer(name) => (
-                format!("consumer {name} applied none"),
+                format!("consumer {name} applied no more"),
                 format!("outbox failures {}", shell_word(&name)),
             ),
-            _ => ("the relay sent none".to_owned(), "outbox status".to_owned()),
+            _ => (
+                "the relay sent no more".to_owned(),
+                "outbox status".to_owned(),
+            ),
         };
         let quiet = short(timeout.as_secs_f64());
         ending.verdict = ("unknown", format!("{resent} resent, but {who} for {quiet}"));

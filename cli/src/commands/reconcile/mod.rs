@@ -17,7 +17,7 @@ use super::{ask, hints};
 use crate::args::Reconcile;
 use crate::config::Settings;
 use crate::exit::{Exit, Problem};
-use crate::output::{Output, line, wrapped};
+use crate::output::{Output, line, thousands, wrapped};
 use crate::store::{IfMissing, open};
 use destination::Ending;
 pub(super) use ledgers::{Compared, uses_broker};
@@ -42,15 +42,14 @@ pub async fn run(args: &Reconcile, settings: &Settings, output: Output) -> Resul
         inbox: store.store.inbox_port(),
         shared_ids: None,
     };
-    let writes_file = args.html.is_some() || args.missing_ids.is_some();
-    if args.destination.is_none() && args.selects_nothing() && !writes_file {
+    if args.destination.is_none() && args.selects_nothing() && args.html.is_none() {
         let all = store.admin.destinations().await?;
         if all.len() > 1 {
             let names = all.into_iter().map(|one| one.name).collect();
             return every_destination(args, names, &compared, output).await;
         }
     }
-    let ending = destination::reconcile(args, &compared, output).await?;
+    let ending = destination::reconcile(args, true, &compared, output).await?;
     output.emit(&ending.summary, |_| {
         conclusion(&ending.verdict, ending.next.as_ref(), settings)
     })?;
@@ -110,7 +109,7 @@ async fn every_destination(
             destination: Some(name.clone()),
             ..args.clone()
         };
-        match destination::reconcile(&one, compared, output).await {
+        match destination::reconcile(&one, endings.is_empty(), compared, output).await {
             Ok(ending) => {
                 let (word, sentence) = &ending.verdict;
                 output.text(&format!("\n{name}: {word}: {sentence}\n\n"))?;
@@ -146,10 +145,15 @@ async fn every_destination(
         };
         return Err(Problem::new(exit, first.error));
     };
+    let pending: u64 = (endings.iter().map(|one| one.summary.found().pending())).sum();
     let verdict = match (worst.verdict.0, left_out.first()) {
         ("ok", Some(one)) => (
             "unknown",
             format!("0 missing, but {} was not compared", one.destination),
+        ),
+        ("ok", None) if pending > 0 => (
+            "ok",
+            format!("0 missing, but {} not there yet", thousands(pending)),
         ),
         ("ok", None) => (
             "ok",

@@ -25,9 +25,13 @@ const SAMPLED: usize = 1_000;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Writes the ID of each of `missing`, one per line, oldest first.
-pub fn write_ids(path: &Path, missing: &Missing) -> Result<(), Problem> {
+pub fn write_ids(path: &Path, missing: &Missing, replaces: bool) -> Result<(), Problem> {
     let write = || {
-        let (mut file, mut rows) = (BufWriter::new(File::create(path)?), missing.clone());
+        let file = match replaces {
+            true => File::create(path)?,
+            false => File::options().append(true).open(path)?,
+        };
+        let (mut file, mut rows) = (BufWriter::new(file), missing.clone());
         while let Some(row) = rows.next_row()? {
             if row.is_first {
                 writeln!(file, "{}", row.id)?;
@@ -68,7 +72,7 @@ impl Repair<'_> {
             warnings.push(text.to_owned());
         }
         if !destination.broker.starts_with("inbox:") {
-            warnings.push(self.copies());
+            warnings.push(self.copies().await);
         }
         warnings.extend(self.skipped().await.unwrap_or_default());
         for warning in warnings {
@@ -76,13 +80,21 @@ impl Repair<'_> {
         }
     }
 
-    fn copies(&self) -> String {
-        let ledgers = self.report.ledgers.iter().zip(self.consumers);
-        let others = ledgers.filter(|(ledger, _)| ledger.arrived > 0 && ledger.missing == 0);
-        let others = others.filter_map(|(_, consumer)| Some(consumer.as_ref()?.1.as_str()));
-        let others = match Vec::from_iter(others).as_slice() {
-            [] => String::new(),
-            names => format!(", such as {}", names.join(", ")),
+    /// Names the compared consumers that lack nothing, and have applied some of these messages.
+    async fn copies(&self) -> String {
+        let mut rows = self.missing.clone();
+        let rows = std::iter::from_fn(|| rows.next_row().ok()?);
+        let (ids, mut names) = (Vec::from_iter(rows.take(SAMPLED).map(|row| row.id)), vec![]);
+        for (ledger, consumer) in self.report.ledgers.iter().zip(self.consumers) {
+            if let Some((inbox, name)) = consumer.as_ref().filter(|_| ledger.missing == 0)
+                && (inbox.applied_among(name, &ids).await).is_ok_and(|found| !found.is_empty())
+            {
+                names.push(name.as_str());
+            }
+        }
+        let others = match names.is_empty() {
+            true => String::new(),
+            false => format!(", such as {}", names.join(", ")),
         };
         format!(
             "all other consumers of these topics get copies{others}. An inbox drops those, but a \

@@ -174,7 +174,7 @@ impl Found<'_> {
 
     /// Returns the number of messages that are still to be sent, or to be applied by the slowest
     /// consumer.
-    fn pending(self) -> u64 {
+    pub fn pending(self) -> u64 {
         let under_way = self.report.ledgers.iter().map(|ledger| ledger.under_way);
         under_way.max().unwrap_or(0) + self.report.outbox.waiting + self.unseen.scheduled
     }
