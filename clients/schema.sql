@@ -1070,7 +1070,7 @@ create table "outbox".destination (
     publisher       text        collate "C" not null
 );
 
--- config must have the form that the library writes (outbox-core/src/destination.rs), because
+-- config must have the form that the library writes (outbox-core/src/delivery/destination.rs), because
 -- relays stop at any other. jsonb shows each value in one form, with the same spaces and order of
 -- keys, so its text can be compared. Literals with a backslash are E strings: a script may be
 -- parsed with standard_conforming_strings off.
@@ -1363,7 +1363,7 @@ as $$
 $$;
 
 -- The alerts that have fired and are not resolved, so that another relay can resolve them.
--- outbox-core/src/alert.rs defines the id and the JSON.
+-- outbox-core/src/health/alert.rs defines the id and the JSON.
 create table "outbox".open_alert (
     id    bigint not null constraint open_alert_pkey primary key,
     alert text   not null constraint open_alert_size check (octet_length(alert) <= 65535)
@@ -8858,7 +8858,7 @@ $$;
 
 -- Returns the dead letters and the queued messages that belong to the subjects, or are copies of the
 -- messages `erased` of stores[1]. `letter` is a dead letter's id. The verdict is `erase`, or why the
--- row stays: `tombstone`, `store` or `topic`. outbox-core/src/erase/inbox.rs has the same rules.
+-- row stays: `tombstone`, `store` or `topic`. outbox-core/src/admin/erase/inbox.rs has the same rules.
 create function "outbox".erase_in_inbox(
     wanted jsonb, header_names text[], patterns text[], stores text[], erased uuid[]
 ) returns table (consumer text, id uuid, letter bigint, store text, verdict text, subjects text[])

@@ -7,7 +7,9 @@ mod estimate;
 
 use async_trait::async_trait;
 
-use crate::{Count, Counting, DeliveryState, Figure, Seq, StoreError, Tally};
+use crate::admin::{Counting, Figure, Tally};
+use crate::health::Count;
+use crate::message::{DeliveryState, Seq, StoreError};
 use estimate::{Estimate, estimate};
 
 /// The rows of each kind that are counted for a destination. More are estimated.

@@ -26,99 +26,46 @@
 //! - [`MessageState`], [`ConsumerOverview`]: where a message is, and what a consumer is doing.
 //! - [`CommitLedger`] and [`Ledger`]: what was committed, and what has arrived where.
 //! - [`AlertSink`] and [`Clock`]: notifications and time.
+//!
+//! # Layers
+//! The crate's root exports every type. In the source, a module imports only from the rows below
+//! its own. A test checks the code against this table.
+//!
+//! | modules | purpose |
+//! |---|---|
+//! | `capture`, `census` | Shared rules for captured tables, and for counting a backlog |
+//! | `store_rules` | Shared rules for everything else that a store does |
+//! | `store` | The relay's ports to a store: leases, sessions and prepared messages |
+//! | `admin` | The operator's ports to a store and an inbox: status, repairs, ledgers and erasure |
+//! | `visit` | The port to an idle store |
+//! | `fleet` | Shared rules for relays with different configurations |
+//! | `broker` | The port to a broker, and its targets |
+//! | `consumer` | The consumer's ports, and its state |
+//! | `health`, `delivery` | Findings, alerts and reports; destinations, retries and pages |
+//! | `message` | Messages, topics, limits and errors |
 
 pub mod capture;
 #[doc(hidden)]
 pub mod census;
 #[doc(hidden)]
-pub mod consumer_reports;
-#[doc(hidden)]
 pub mod fleet;
-#[doc(hidden)]
-pub mod inbox_rows;
-pub mod json;
-pub mod limits;
 pub mod store_rules;
 
 mod admin;
-mod alert;
 mod broker;
-mod broker_change;
-mod clock;
-mod consume;
-mod consumer_health;
-mod consumer_overview;
-mod consumer_queue;
-mod contract;
-mod conventions;
-mod dedup;
+mod consumer;
 mod delivery;
-mod deprecated;
-mod destination;
-mod disk;
-mod edit;
-mod erase;
-mod error;
-mod inbox_admin;
-mod inspect;
-mod ledger;
-mod lifecycle;
-mod lock;
-mod operate;
-mod prepared;
-mod rate;
-mod report;
-mod retry;
-mod standstill;
+mod health;
+mod message;
 mod store;
-mod tally;
-mod target;
-mod timer;
-mod topic;
 mod visit;
 
 pub use admin::*;
-pub use alert::*;
 pub use broker::*;
-pub use broker_change::BrokerChange;
-pub use clock::{Clock, SystemClock};
-pub use commitsend_lite::{
-    Dedup, Headers, InvalidMessage, InvalidSchedule, Message, OCCURRENCE_HEADER, RESERVED_HEADERS,
-    Schedule, TYPE_HEADER, Timer, TraceContext, When, Zone, check_timer_name,
-};
-pub use consume::*;
-pub use consumer_health::*;
-pub use consumer_overview::*;
-pub use consumer_queue::*;
-pub use contract::{
-    ConsumerReady, Deferral, DeferralOutcome, DeferredMessage, EndedTransaction, InboxAccess,
-    InboxClaim, InboxCommitError, InboxContract, InboxFailure, InboxFetch, InboxHeartbeat,
-    InboxRuns, InboxTicket, Isolation, PoolUsage, SubscriptionTerms,
-};
-pub use conventions::*;
-pub use dedup::{DedupAdmin, DedupHolder};
-pub use delivery::{DeliveryState, Exception, KeyRef, Pending, Seq};
-#[allow(deprecated)]
-pub use deprecated::{FormerStatusFields, PublishError, Receipt};
-pub use destination::{Destination, DestinationName, OnDead, Order, Start};
-pub use disk::{DiskSlice, DiskUse};
-pub use edit::*;
-pub use erase::*;
-pub use error::{Class, Failure, StoreError, another_log, two_logs};
-pub use inbox_admin::{InboxAdmin, InboxAdminError};
-pub use inspect::*;
-pub use ledger::*;
-pub use lifecycle::*;
-pub use lock::Blocker;
-pub use operate::*;
-pub use prepared::{Preparation, Prepare, PreparedStore, PutOff, Question, Undecided, Verdict};
-pub use rate::{InvalidRate, Pacer, Rate};
-pub use report::*;
-pub use retry::RetryPolicy;
-pub use standstill::*;
+pub use consumer::*;
+pub use delivery::*;
+pub use fleet::BrokerChange;
+pub use health::*;
+pub use message::*;
 pub use store::*;
-pub use tally::*;
-pub use target::*;
-pub use timer::{FiredTimers, HeldTimer, StoredTimer, TimerAdmin, TimerQuery, TimerSummary};
-pub use topic::{InvalidPattern, TopicPattern};
 pub use visit::{Visit, Visitable, Visited, Visitor, check_store_name};

@@ -41,14 +41,15 @@ mod retention;
 mod route;
 mod timer;
 
+pub use crate::admin::disk::{HoldCause, RetentionHold};
+pub use crate::health::finding::finding;
 pub use declare::{Declaration, check_destination};
 pub use delivery::{blocked_keys, error_text, is_attempt, message_status};
 pub use destination::{check_exists, check_log, check_not_led, check_rename};
-pub use disk::{HoldCause, RetentionHold, disk_use, sampled_slice, slice_starts};
+pub use disk::{disk_use, sampled_slice, slice_starts};
 pub use exceptions::{exception_limit, exception_page};
 pub use findings::{
-    dead_finding, destinations_finding, finding, protection_finding, unknown_finding,
-    unrouted_finding,
+    dead_finding, destinations_finding, protection_finding, unknown_finding, unrouted_finding,
 };
 pub use held::HeldKeys;
 pub use import::{import_conflict, import_position};

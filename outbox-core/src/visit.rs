@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
-use crate::{Destination, StoreError, limits};
+use crate::delivery::Destination;
+use crate::message::{StoreError, limits};
 
 /// Checks a store for work, without keeping a connection to it.
 #[async_trait]

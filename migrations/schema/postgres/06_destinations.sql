@@ -22,7 +22,7 @@ create table {schema}.destination (
     publisher       text        collate "C" not null
 );
 
--- config must have the form that the library writes (outbox-core/src/destination.rs), because
+-- config must have the form that the library writes (outbox-core/src/delivery/destination.rs), because
 -- relays stop at any other. jsonb shows each value in one form, with the same spaces and order of
 -- keys, so its text can be compared. Literals with a backslash are E strings: a script may be
 -- parsed with standard_conforming_strings off.

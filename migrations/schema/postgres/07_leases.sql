@@ -223,7 +223,7 @@ as $$
 $$;
 
 -- The alerts that have fired and are not resolved, so that another relay can resolve them.
--- outbox-core/src/alert.rs defines the id and the JSON.
+-- outbox-core/src/health/alert.rs defines the id and the JSON.
 create table {schema}.open_alert (
     id    bigint not null constraint open_alert_pkey primary key,
     alert text   not null constraint open_alert_size check (octet_length(alert) <= 65535)

@@ -148,7 +148,7 @@ $$;
 
 -- Returns the dead letters and the queued messages that belong to the subjects, or are copies of the
 -- messages `erased` of stores[1]. `letter` is a dead letter's id. The verdict is `erase`, or why the
--- row stays: `tombstone`, `store` or `topic`. outbox-core/src/erase/inbox.rs has the same rules.
+-- row stays: `tombstone`, `store` or `topic`. outbox-core/src/admin/erase/inbox.rs has the same rules.
 create function {schema}.erase_in_inbox(
     wanted jsonb, header_names text[], patterns text[], stores text[], erased uuid[]
 ) returns table (consumer text, id uuid, letter bigint, store text, verdict text, subjects text[])

@@ -76,7 +76,7 @@ create table outbox_visit (
 ) strict, without rowid;
 
 -- The alerts that have fired and are not resolved, so that another relay can resolve them.
--- outbox-core/src/alert.rs defines the id and the JSON.
+-- outbox-core/src/health/alert.rs defines the id and the JSON.
 create table outbox_open_alert (
     id    integer not null primary key,
     alert text    not null

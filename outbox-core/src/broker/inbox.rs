@@ -6,7 +6,8 @@ use chrono::{DateTime, Utc};
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
-use crate::{Fence, Headers, StoreError};
+use crate::broker::Fence;
+use crate::message::{Headers, StoreError};
 
 /// Begins every error of an `inbox:` destination, for which a relay must blame no broker.
 #[doc(hidden)]
@@ -19,7 +20,7 @@ pub trait InboxAppender: Send + Sync {
     async fn check_queue(&self, consumer: &str) -> Result<(), AppendError>;
 
     /// Like [`Admin::blockers`](crate::Admin::blockers), in this database.
-    async fn blockers(&self) -> Vec<crate::Blocker> {
+    async fn blockers(&self) -> Vec<crate::health::Blocker> {
         Vec::new()
     }
 
@@ -164,7 +165,7 @@ pub fn append_reference(
     headers: &Headers,
 ) -> String {
     let mut reference = delivery_reference(consumer, id, key, payload, headers);
-    let store = headers.get(crate::STORE_HEADER);
+    let store = headers.get(crate::message::STORE_HEADER);
     if let (Some(key), Some(store)) = (key, store.filter(|name| !name.is_empty())) {
         let hash = Sha256::new().chain_update(store).chain_update("\n");
         let (own, _) = prefix(hash.chain_update(key)).as_u64_pair();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use chrono::{DateTime, Utc};
 
-use crate::Source;
+use crate::consumer::Source;
 
 /// Acknowledged messages that a broker has lost. See [`crate::Response::losses`].
 #[derive(Clone)]

@@ -3,8 +3,8 @@
 use serde::Serialize;
 
 use super::ids::{GLOBAL_IDS, IdScope};
+use crate::health::{Finding, Severity};
 use crate::store_rules::{finding, unknown_finding};
-use crate::{Finding, Severity};
 
 const CHECK: &str = "capture";
 const REPEAT: &str = "repeat the `outbox capture` command";

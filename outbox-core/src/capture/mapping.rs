@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::ids::{Derivation, GLOBAL_IDS};
 use super::template::Template;
 use super::{Column, Error, Kind, Options, Origin, Preset, invalid};
-use crate::{KEY_ENCODING_HEADER, KEY_TYPE_HEADER, Message, TOMBSTONE_HEADER};
+use crate::message::{KEY_ENCODING_HEADER, KEY_TYPE_HEADER, Message, TOMBSTONE_HEADER};
 
 /// The expressions in which databases differ. Arguments and results are SQL unless they are
 /// columns or paths. Text compares by bytes, and NULL gives NULL.

@@ -17,7 +17,7 @@ pub use ids::{IdScope, Origin};
 pub use mapping::{Dialect, Mapping};
 pub use preset::Preset;
 
-use crate::{Pending, StoreError};
+use crate::message::{Pending, StoreError};
 
 /// The header in which a trigger states why it could not map a row.
 const ERROR_HEADER: &str = "outbox-capture-error";

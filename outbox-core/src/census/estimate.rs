@@ -6,7 +6,8 @@
 //! widest pieces can hide the largest error, so they are split again.
 
 use super::{Census, Part, Probe, Span};
-use crate::{Count, StoreError};
+use crate::health::Count;
+use crate::message::StoreError;
 
 /// The rows that are read of each piece.
 const PIECE_ROWS: i64 = 32;
@@ -142,7 +143,7 @@ mod tests {
     use std::task::{Context, Poll, Waker};
 
     use super::*;
-    use crate::Seq;
+    use crate::message::Seq;
 
     struct Table {
         seqs: Vec<Seq>,

@@ -3,7 +3,8 @@
 use chrono::{DateTime, Utc};
 
 use super::{Declared, Former, Retention, Settings, Skipped, Terms};
-use crate::{Destination, Seq, TopicPattern};
+use crate::delivery::Destination;
+use crate::message::{Seq, TopicPattern};
 
 /// What [`Fleet::amend`](super::Fleet::amend) writes for one destination.
 #[derive(Clone, Debug, PartialEq)]

@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::Shape;
 use super::shape::digest;
-use crate::Destination;
+use crate::delivery::Destination;
 
 /// What one relay would do in one store. It holds no secret.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -117,7 +117,7 @@ impl RelayConfig {
 
     /// Returns it as JSON in ASCII. The text begins with [`RelayConfig::prefix`].
     pub fn encode(&self) -> String {
-        crate::alert::in_ascii(&serde_json::to_string(self).unwrap_or_default())
+        crate::health::in_ascii(&serde_json::to_string(self).unwrap_or_default())
     }
 
     /// Returns the start of every configuration that this process encodes, so that a store can

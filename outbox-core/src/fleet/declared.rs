@@ -6,7 +6,8 @@ use serde_json::Value;
 
 use super::shape::difference;
 use super::{RelayConfig, Retention, Settings, Shape};
-use crate::{Destination, Seq, TopicPattern};
+use crate::delivery::Destination;
+use crate::message::{Seq, TopicPattern};
 
 /// The key of the [`Terms`] in a stored declaration. Releases up to 1.2.0 ignore it, and drop it
 /// when they change the declaration.

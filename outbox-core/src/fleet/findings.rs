@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use chrono::{SecondsFormat, TimeDelta};
 
 use super::{Declared, Proposal, Roster};
-use crate::store_rules::finding;
-use crate::{Finding, Severity};
+use crate::health::finding::finding;
+use crate::health::{Finding, Severity};
 
 /// A rollback is reported for this long. Nothing in the store shows when it has been repaired.
 const ROLLBACK_SHOWN: TimeDelta = TimeDelta::hours(1);
@@ -106,7 +106,7 @@ fn skipped(declared: &Declared) -> Option<Finding> {
     let name = &declared.destination.name;
     let topics = declared.skipped().iter().filter_map(|one| {
         let count = one.count.filter(|count| *count > 0)?;
-        let messages = crate::Count::new(count, true).of("message");
+        let messages = crate::health::Count::new(count, true).of("message");
         Some(format!("{messages} of {:?}", one.pattern.as_str()))
     });
     let topics: Vec<_> = topics.collect();

@@ -13,6 +13,7 @@
 //! This module is internal. It can change in any release.
 
 mod amendment;
+mod broker_change;
 mod config;
 mod declared;
 mod findings;
@@ -28,6 +29,8 @@ use async_trait::async_trait;
 use chrono::{DateTime, Utc};
 
 pub use amendment::Amendment;
+pub use broker_change::BrokerChange;
+pub(crate) use broker_change::family;
 pub use config::{Proposal, RelayConfig, Retention, Settings};
 pub use declared::{Declared, Former, Skipped, Terms};
 pub use findings::findings;
@@ -37,7 +40,7 @@ pub use shape::Shape;
 
 pub(crate) use declared::TERMS_KEY;
 
-use crate::{Seq, StoreError, TopicPattern};
+use crate::message::{Seq, StoreError, TopicPattern};
 
 /// The port to the declarations of a store, and to the configurations of its relays.
 #[async_trait]

@@ -9,7 +9,8 @@ use std::time::Duration;
 use chrono::{DateTime, TimeDelta, Utc};
 
 use super::{Amendment, Declared, Peer, Proposal, RelayConfig, Roster, Settings, Shape};
-use crate::{Start, age};
+use crate::delivery::Start;
+use crate::health::age;
 
 /// A proposal expires this long after its relay's start, so that a forgotten laptop does not win
 /// when the real relays restart. Each new replica of a slow deploy proposes again.
@@ -308,7 +309,9 @@ impl Case<'_> {
         if declared.mismatches(self.settings).is_empty() {
             let patterns = &mut amendment.destination.patterns;
             for pattern in &self.settings.destination.patterns {
-                if !patterns.contains(pattern) && patterns.len() < crate::limits::PATTERNS_MAX {
+                if !patterns.contains(pattern)
+                    && patterns.len() < crate::message::limits::PATTERNS_MAX
+                {
                     patterns.push(pattern.clone());
                 }
             }

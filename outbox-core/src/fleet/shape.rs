@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::broker_change::family;
+use crate::fleet::family;
 
 /// Options that name a server.
 const SERVER_OPTIONS: [&str; 4] = ["database", "endpoint", "host", "hostaddr"];

@@ -6,7 +6,7 @@ use chrono::{DateTime, TimeDelta};
 use uuid::Uuid;
 
 use super::{Declared, Proposals, RelayConfig, Retention, Roster, Settings, Shape, findings};
-use crate::{Destination, Start};
+use crate::delivery::{Destination, Start};
 
 const TTL: Duration = Duration::from_secs(5);
 

@@ -3,8 +3,10 @@
 use chrono::{DateTime, TimeDelta};
 
 use super::destination::{check_name, check_not_former};
+use crate::delivery::{Destination, Start};
+use crate::fleet::BrokerChange;
 use crate::fleet::{Amendment, TERMS_KEY};
-use crate::{BrokerChange, Destination, Seq, Start, StoreError, TopicPattern, limits};
+use crate::message::{Seq, StoreError, TopicPattern, limits};
 
 /// Validates a destination before it is declared.
 ///
@@ -153,7 +155,7 @@ fn unrouted(declared: &Destination, routed: &[String]) -> Vec<TopicPattern> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{OnDead, Order, RetryPolicy};
+    use crate::delivery::{OnDead, Order, RetryPolicy};
 
     fn destination(patterns: &[&str]) -> Destination {
         Destination {

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::limits::ERROR_TEXT_BYTES_MAX;
-use crate::{BlockedKey, DeliveryEvent, DeliveryState, Exception, KeyRef, Seq};
+use crate::admin::DeliveryEvent;
+use crate::delivery::BlockedKey;
+use crate::message::limits::ERROR_TEXT_BYTES_MAX;
+use crate::message::{DeliveryState, Exception, KeyRef, Seq};
 
 /// Truncates an error's text to [`ERROR_TEXT_BYTES_MAX`], at a character boundary.
 pub fn error_text(error: &str) -> &str {

@@ -2,7 +2,7 @@
 
 use uuid::Uuid;
 
-use crate::{StoreError, another_log, limits, two_logs};
+use crate::message::{StoreError, another_log, limits, two_logs};
 
 /// Validates a name that a destination is about to get.
 pub(super) fn check_name(name: &str) -> Result<(), StoreError> {

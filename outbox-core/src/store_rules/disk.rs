@@ -1,57 +1,10 @@
 //! Estimates disk use from samples, for stores whose messages share one table, and names what holds
 //! retention back.
 
-use std::time::Duration;
-
-use crate::{DiskSlice, DiskUse};
+use crate::admin::{DiskSlice, DiskUse};
 
 /// Slices of an estimate. A size limit deletes at most one slice too many.
 const SLICES: i64 = 32;
-
-/// A reason why retention cannot delete messages.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct RetentionHold {
-    /// The destination that needs them. Empty for [`HoldCause::NoDestination`].
-    pub destination: String,
-    /// Why it does.
-    pub cause: HoldCause,
-    /// The age of the oldest.
-    pub age: Duration,
-}
-
-/// Why messages are still needed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum HoldCause {
-    /// No destination is declared yet.
-    NoDestination,
-    /// The destination has not read them, and is paused.
-    Paused,
-    /// The destination has not read them: it has no relay, has an outage or is slow.
-    Unread,
-    /// They come after an open gap.
-    Gap,
-    /// They follow the marker of a blocked key.
-    BlockedKey,
-}
-
-impl RetentionHold {
-    /// Reads a row of a store's query. `cause` is `none`, `paused`, `unread`, `gap` or `key`.
-    pub fn new(destination: String, cause: &str, seconds: f64) -> Self {
-        Self {
-            destination,
-            cause: match cause {
-                "none" => HoldCause::NoDestination,
-                "paused" => HoldCause::Paused,
-                "gap" => HoldCause::Gap,
-                "key" => HoldCause::BlockedKey,
-                _ => HoldCause::Unread,
-            },
-            age: Duration::try_from_secs_f64(seconds).unwrap_or_default(),
-        }
-    }
-}
 
 /// Returns the first row number of each slice, for a table whose rows are numbered `first` to
 /// `last`.

@@ -1,7 +1,7 @@
 //! Paging through delivery records.
 
-use crate::limits::{EXCEPTIONS_DEFAULT, EXCEPTIONS_MAX};
-use crate::{ExceptionCursor, ExceptionFilter, ExceptionPage, ExceptionRow};
+use crate::admin::{ExceptionCursor, ExceptionFilter, ExceptionPage, ExceptionRow};
+use crate::message::limits::{EXCEPTIONS_DEFAULT, EXCEPTIONS_MAX};
 
 /// Returns the page size for `filter`. A store reads one more row, to detect a next page.
 pub fn exception_limit(filter: &ExceptionFilter) -> usize {
@@ -31,7 +31,7 @@ pub fn exception_page(filter: &ExceptionFilter, mut rows: Vec<ExceptionRow>) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{DeliveryState, Seq};
+    use crate::message::{DeliveryState, Seq};
 
     fn filter(limit: usize) -> ExceptionFilter {
         ExceptionFilter {

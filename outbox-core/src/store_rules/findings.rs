@@ -1,17 +1,7 @@
 //! The findings of `outbox doctor` that do not depend on the database.
 
-use crate::{Finding, Served, Severity};
-
-/// Returns a finding. `bad` is its severity and its hint, or `None` if the check passed.
-pub fn finding(check: &str, text: &str, bad: Option<(Severity, String)>) -> Finding {
-    let (severity, cure) = bad.unwrap_or((Severity::Ok, String::new()));
-    Finding {
-        severity,
-        check: check.to_owned(),
-        text: text.to_owned(),
-        cure,
-    }
-}
+use crate::admin::Served;
+use crate::health::{Finding, Severity, finding::finding};
 
 /// Returns the finding of a check that could not be made. `cause` says why.
 pub fn unknown_finding(check: &str, cause: &str, hint: &str) -> Finding {

@@ -4,7 +4,8 @@
 use std::collections::{BTreeMap, HashSet};
 use std::time::{Duration, Instant};
 
-use crate::{BlockedKey, DeliveryState, KeyRef, Seq, Settlement, StoreError};
+use crate::delivery::{BlockedKey, Settlement};
+use crate::message::{DeliveryState, KeyRef, Seq, StoreError};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 

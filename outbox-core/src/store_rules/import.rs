@@ -1,6 +1,6 @@
 //! Import positions.
 
-use crate::StoreError;
+use crate::message::StoreError;
 
 /// Converts an import position to the SQL `bigint` that a store keeps.
 ///

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use chrono::{DateTime, Utc};
 use uuid::Uuid;
 
-use crate::{Pending, Seq};
+use crate::message::{Pending, Seq};
 
 /// The content type of a message whose column is null.
 pub const DEFAULT_CONTENT_TYPE: &str = "application/json";

@@ -1,6 +1,6 @@
 //! Where a list of messages ends: a page, the due messages, or a key's parked ones.
 
-use crate::PageLimit;
+use crate::delivery::PageLimit;
 
 /// Counts rows and bytes against a [`PageLimit`].
 #[derive(Clone, Debug)]

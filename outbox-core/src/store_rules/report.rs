@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{FiringAlert, RelayReport};
+use crate::health::{FiringAlert, RelayReport};
 
 /// A [`RelayReport`] with the relay's alerts. Its JSON can also be read as the report alone.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -31,7 +31,7 @@ impl StoredReport {
 
     /// Returns the alerts, or none if the relay has been silent for so long that it counts as dead.
     pub fn firing(self, silent_seconds: f64) -> Vec<FiringAlert> {
-        let relay = crate::RelayStatus::new(String::new(), silent_seconds, &self.report);
+        let relay = crate::health::RelayStatus::new(String::new(), silent_seconds, &self.report);
         if relay.alive { self.alerts } else { Vec::new() }
     }
 }

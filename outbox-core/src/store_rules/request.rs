@@ -2,8 +2,9 @@
 
 use std::collections::HashSet;
 
-use crate::limits::REQUEST_MESSAGES_MAX;
-use crate::{DeliveryState, RequestAction, Requested, Seq};
+use crate::delivery::{RequestAction, Requested};
+use crate::message::limits::REQUEST_MESSAGES_MAX;
+use crate::message::{DeliveryState, Seq};
 
 /// Returns the seqs that a store found for a [`Selection`](crate::Selection), sorted and without
 /// duplicates. Their number is the count that the operator sees.

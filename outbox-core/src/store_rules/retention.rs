@@ -5,7 +5,7 @@
 //! examined once. It then examines one chunk before the front again, or more while they have
 //! something to delete. The store keeps both positions.
 
-use crate::Seq;
+use crate::message::Seq;
 
 /// One round's way through the message table, chunk by chunk.
 #[derive(Clone, Debug)]

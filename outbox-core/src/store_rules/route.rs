@@ -1,6 +1,7 @@
 //! Route matching.
 
-use crate::{DestinationName, Seq, TopicPattern};
+use crate::delivery::DestinationName;
+use crate::message::{Seq, TopicPattern};
 
 /// One topic pattern of one destination, effective for a range of seqs.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,7 +5,9 @@ use commitsend_lite::internal::recurring;
 use uuid::{Builder, Uuid};
 
 use super::finding;
-use crate::{Finding, Schedule, Severity, StoredTimer, TimerSummary};
+use crate::admin::{StoredTimer, TimerSummary};
+use crate::health::{Finding, Severity};
+use crate::message::Schedule;
 
 /// How long a timer that cannot fire waits for the next try, which another relay may make.
 const RETRY: TimeDelta = TimeDelta::minutes(1);

@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 const CRATE_ROOTS: &[&str] = &[
+    "outbox-core/src/lib.rs",
     "relay/src/lib.rs",
     "outbox-postgres/src/lib.rs",
     "outbox-mysql/src/lib.rs",

@@ -1,0 +1,14 @@
+//! The port to a broker.
+
+mod inbox;
+mod loss;
+mod port;
+mod target;
+
+pub use inbox::{
+    AppendError, AppendRecord, Appended, InboxAppender, QUEUE_ERROR, append_reference,
+    delivery_reference, inbox_consumer,
+};
+pub use loss::{HeldRecords, Loss};
+pub use port::*;
+pub use target::*;
