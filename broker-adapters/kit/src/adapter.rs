@@ -106,6 +106,12 @@ pub enum ConnectError {
          with their inbox instead (--inbox)"
     )]
     KeepsNothing,
+    /// A broker of the user's own does not list its records.
+    #[error(
+        "this broker does not list its messages. Hint: implement `Sink::stored_ids`, or compare \
+         with the consumers' inbox (--inbox) or a file of IDs (--ids)"
+    )]
+    ListsNothing,
     /// A file that the options name cannot be used.
     #[error("cannot use file {}: {problem}", outbox_credentials::shown(.path))]
     File {
@@ -121,6 +127,17 @@ pub enum ConnectError {
     #[error("{0}")]
     Unknown(String),
     /// A local error.
-    #[error("{0}")]
-    Local(#[source] Box<dyn std::error::Error + Send + Sync>),
+    #[error("{}", commitsend_lite::internal::describe(&**.0))]
+    Local(Box<dyn std::error::Error + Send + Sync>),
+}
+
+impl ConnectError {
+    /// Returns whether nothing is wrong, and this kind of broker just cannot show its records.
+    #[doc(hidden)]
+    pub fn shows_no_records(&self) -> bool {
+        matches!(
+            self,
+            Self::KeepsNothing | Self::PublishesOnly | Self::ListsNothing
+        )
+    }
 }

@@ -43,6 +43,8 @@ mod queue;
 mod reopening;
 mod shelf;
 mod side_by_side;
+#[doc(hidden)]
+pub mod sink;
 mod span;
 mod stranger;
 #[cfg(any(test, feature = "testing"))]

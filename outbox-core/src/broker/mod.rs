@@ -2,6 +2,7 @@
 
 mod inbox;
 mod loss;
+mod panic;
 mod port;
 mod target;
 
@@ -10,5 +11,7 @@ pub use inbox::{
     delivery_reference, inbox_consumer,
 };
 pub use loss::{HeldRecords, Loss};
+#[doc(hidden)]
+pub use panic::catch_panic;
 pub use port::*;
 pub use target::*;
