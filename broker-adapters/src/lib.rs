@@ -12,6 +12,8 @@ mod effect;
 pub mod inbox;
 #[cfg(feature = "log")]
 pub mod log;
+#[doc(hidden)]
+pub mod own;
 mod table;
 
 pub use outbox_broker_kit::{Address, AddressError, ConnectError};

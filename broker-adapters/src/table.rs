@@ -6,6 +6,7 @@ use outbox_broker_kit::{Adapter, Address, AddressError, ConnectError, Endpoint, 
 use outbox_core::{Broker, Source};
 
 use crate::effect::{self, Unused};
+use crate::own;
 
 /// The kinds of broker that this build knows.
 pub static ADAPTERS: &[&Adapter] = &[
@@ -73,6 +74,9 @@ const FEATURES: &[(&str, &str)] = &[
 /// # Errors
 /// When no adapter of this build has its scheme, or its adapter cannot use it.
 pub fn endpoint(address: &Address) -> Result<Box<dyn Endpoint>, AddressError> {
+    if let Some(own) = own::endpoint(address) {
+        return Ok(own);
+    }
     let adapter = adapter(address)?;
     address.expect_options(adapter.options)?;
     (adapter.configure)(address)
@@ -89,6 +93,9 @@ pub fn unused(address: &Address) -> Vec<Unused> {
 /// # Errors
 /// When `{store}` is in a part of the address that is no name template.
 pub fn names_stores(address: &Address) -> Result<bool, AddressError> {
+    if own::endpoint(address).is_some() {
+        return Ok(false);
+    }
     let has = |text: &str| text.contains("{store}");
     let has_option = |name: &str| address.option(name).is_some_and(has);
     let in_host = address.hosts().iter().any(|host| has(&host.name));
@@ -130,6 +137,11 @@ fn adapter(address: &Address) -> Result<&'static Adapter, AddressError> {
         .ok_or_else(|| address.error(unknown(scheme)))
 }
 
+/// Returns whether any build of this crate has `scheme`.
+pub(crate) fn is_built_in(scheme: &str) -> bool {
+    scheme == "inbox" || FEATURES.iter().any(|(known, _)| *known == scheme)
+}
+
 fn unknown(scheme: &str) -> String {
     if let Some((_, feature)) = FEATURES.iter().find(|(known, _)| *known == scheme) {
         return format!(
@@ -137,7 +149,8 @@ fn unknown(scheme: &str) -> String {
              full"
         );
     }
-    let examples: Vec<_> = ADAPTERS.iter().map(|adapter| adapter.example).collect();
+    let examples = ADAPTERS.iter().map(|adapter| adapter.example.to_owned());
+    let examples = Vec::from_iter(examples.chain(own::schemes().map(|own| format!("{own}:…"))));
     format!(
         "unknown broker scheme {scheme:?}; supported addresses: {}",
         examples.join(", ")
