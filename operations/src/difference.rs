@@ -15,6 +15,9 @@ pub struct Configuration {
     pub destinations: Vec<Configured>,
     /// `false` if they are only defaults, which say nothing about a store that others serve.
     pub from_file: bool,
+    /// The names of further destinations, which another program delivers.
+    #[doc(hidden)]
+    pub external: Vec<String>,
 }
 
 /// One destination of a [`Configuration`].
@@ -128,7 +131,9 @@ pub fn renamed<'a>(
 ) -> Option<(&'a str, &'a str)> {
     let ours = &configuration.destinations;
     let is_known = |name: &str| stored.iter().any(|stored| stored.name == name);
-    let is_ours = |name: &str| ours.iter().any(|ours| ours.destination.name == name);
+    let names = ours.iter().map(|ours| &ours.destination.name);
+    let names = Vec::from_iter(names.chain(&configuration.external));
+    let is_ours = |name: &String| names.contains(&name);
     let new = ours
         .iter()
         .filter(|new| !new.says_start && !is_known(&new.destination.name));

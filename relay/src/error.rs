@@ -65,11 +65,11 @@ pub enum HttpError {
         addr: std::net::SocketAddr,
     },
     /// The address could not be bound.
-    #[error("listen on {addr}: {source}")]
+    #[error("listen on {addr}: {}", r#source)]
     Listen {
         /// The address.
         addr: std::net::SocketAddr,
         /// The operating system's error.
-        source: std::io::Error,
+        r#source: std::io::Error,
     },
 }

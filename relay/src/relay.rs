@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::assembly::mode::Mode;
 use crate::assembly::once::{self, Drained};
-use crate::assembly::process::Process;
+use crate::assembly::process::{Process, logging_its_end};
 use crate::assembly::reload::Reloader;
 use crate::assembly::store::OnlyStore;
 use crate::brokers::set::BrokerSet;
@@ -22,6 +22,15 @@ use crate::runtime::wake_up::Bell;
 
 /// Sends what is pending in one store, sharing its destinations with the other relays there.
 pub struct Relay(OnlyStore);
+
+impl std::fmt::Debug for Relay {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Relay")
+            .field("instance", &self.0.relay.options.instance)
+            .field("destinations", &self.0.relay.brokers.current().keys())
+            .finish_non_exhaustive()
+    }
+}
 
 impl Relay {
     /// A relay for `store`, with a broker for each destination it is willing to lead.
@@ -113,16 +122,19 @@ impl Relay {
     ///
     /// # Errors
     /// If it cannot run at all: an option is invalid, a port cannot be bound, the store rejects it,
-    /// or a guard fails. It waits for an unreachable store.
+    /// or a guard fails. It logs that error too. It waits for an unreachable store.
     ///
     /// # Cancellation
     /// Dropping the future is like a crash: nothing is lost, some messages may be sent again, and
     /// the leases time out.
     pub async fn run(mut self, shutdown: CancellationToken) -> Result<(), RelayError> {
-        let process = self.start(Mode::OneStore).await?;
-        let ran = self.0.run(&process.scope, &shutdown).await;
-        process.end().await;
-        ran
+        logging_its_end(async {
+            let process = self.start(Mode::OneStore).await?;
+            let ran = self.0.run(&process.scope, &shutdown).await;
+            process.end().await;
+            ran
+        })
+        .await
     }
 
     /// Delivers what is committed and due, runs maintenance, releases the leases, and returns. It

@@ -25,8 +25,18 @@ pub async fn declare(
     brokers: &BTreeMap<String, Arc<dyn Broker>>,
     instance: &str,
 ) -> Result<(), RelayError> {
+    declare_beside(admin, (destinations, &[]), brokers, instance).await
+}
+
+/// Like [`declare`], beside the `external` destinations of other programs.
+pub(super) async fn declare_beside(
+    admin: &dyn Admin,
+    (destinations, external): (&[Configured], &[String]),
+    brokers: &BTreeMap<String, Arc<dyn Broker>>,
+    instance: &str,
+) -> Result<(), RelayError> {
     let stored = admin.declared().await?;
-    reject_new_name(destinations, &stored)?;
+    reject_new_name(destinations, external, &stored)?;
     let wanted: Vec<_> = destinations.iter().map(|d| d.destination.clone()).collect();
     let changed: Vec<_> = wanted
         .iter()
@@ -53,10 +63,12 @@ pub async fn declare(
 /// Rejects a new destination that looks like one of `stored` under another name.
 pub(super) fn reject_new_name(
     destinations: &[Configured],
+    external: &[String],
     stored: &[Destination],
 ) -> Result<(), RelayError> {
     let mut configuration = Configuration::default();
     configuration.destinations = destinations.to_vec();
+    configuration.external = external.to_vec();
     let Some((old, new)) = renamed(&configuration, stored) else {
         return Ok(());
     };

@@ -10,7 +10,7 @@ use outbox_operations::text::duration;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::declare::{compare_logs, declare, differs};
+use super::declare::{compare_logs, declare_beside, differs};
 use super::propose::{leadable, propose};
 use crate::error::RelayError;
 use crate::leadership::store_relay::StoreRelay;
@@ -57,7 +57,8 @@ pub(crate) async fn run(relay: &StoreRelay, opening: Opening) -> Result<(), Rela
         let _turn = relay.membership.turn.lock().await;
         propose(relay, (&*admin, fleet), (destinations, &brokers), !is_start).await?;
     } else if declares && (is_start || differs(&*admin, destinations).await?) {
-        declare(&*admin, destinations, &brokers, &relay.options.instance).await?;
+        let declared = (&destinations[..], &options.external[..]);
+        declare_beside(&*admin, declared, &brokers, &relay.options.instance).await?;
     }
     if is_first {
         match compare_logs(&*admin, &leadable(relay, &brokers)).await {

@@ -19,7 +19,7 @@ use crate::monitoring::telemetry;
 use crate::options::RelayOptions;
 use crate::runtime::services::Services;
 use crate::runtime::wake_up::Bell;
-use crate::{limits, prepared};
+use crate::{limits, logger, prepared};
 
 pub(crate) struct Process {
     pub scope: Scope,
@@ -77,4 +77,26 @@ impl Process {
         drop(self.scope);
         let _ = tokio::time::timeout(self.flush_timeout, self.dispatcher).await;
     }
+}
+
+/// Awaits a relay, and logs any end but a shutdown. A service often spawns its relay, and never
+/// reads the result.
+pub(crate) async fn logging_its_end(
+    relay: impl Future<Output = Result<(), RelayError>>,
+) -> Result<(), RelayError> {
+    struct End(Option<String>);
+
+    impl Drop for End {
+        fn drop(&mut self) {
+            if let Some(error) = &self.0 {
+                tracing::error!(target: logger::STORE_RELAY, error, "the relay has stopped");
+            }
+        }
+    }
+
+    let dropped = "its future was dropped. Hint: cancel its token, and await it";
+    let mut end = End(Some(dropped.to_owned()));
+    let ran = relay.await;
+    end.0 = ran.as_ref().err().map(|error| format!("failed to {error}"));
+    ran
 }

@@ -40,7 +40,8 @@ pub(super) async fn propose(
     if !is_one_of_many && differs(&own, &roster) {
         roster = until_sure(relay, fleet, &own, roster).await?;
     }
-    reject_new_name(destinations, &abandoned(&roster, &own))?;
+    let external = &relay.store_options.external;
+    reject_new_name(destinations, external, &abandoned(&roster, &own))?;
     let written = review::amend(relay, fleet, true).await?;
     if written.is_empty() {
         return Ok(());

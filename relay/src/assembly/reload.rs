@@ -7,7 +7,7 @@ use std::sync::Arc;
 use outbox_core::Broker;
 use outbox_operations::difference::Configured;
 
-use super::declare::{compare_logs, declare};
+use super::declare::{compare_logs, declare_beside};
 use super::propose::{leadable, propose};
 use crate::error::RelayError;
 use crate::leadership::store_relay::StoreRelay;
@@ -38,7 +38,8 @@ impl Reloader {
         let before = membership.restart();
         let declared = async {
             let Some(fleet) = admin.fleet() else {
-                return declare(&*admin, destinations, &brokers, &relay.options.instance).await;
+                let declared = (destinations, &relay.store_options.external[..]);
+                return declare_beside(&*admin, declared, &brokers, &relay.options.instance).await;
             };
             propose(relay, (&*admin, fleet), (destinations, &brokers), false).await?;
             Ok(compare_logs(&*admin, &leadable(relay, &brokers)).await?)

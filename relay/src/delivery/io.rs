@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use outbox_core::{
     Answer, Class, Failure, KeyRef, Outcome, PageLimit, Parked, Response, Session, Stopped,
-    StoreError,
+    StoreError, catch_panic,
 };
 use tokio::time::{Instant, timeout};
 use tracing::Instrument;
@@ -106,9 +106,21 @@ pub(super) async fn publish(context: Arc<Context>, publish: Publish) -> Returned
     };
     let (size, began) = (batch.messages.len(), Instant::now());
     let span = tracing::debug_span!("publish", destination = %context.name, messages = size);
+    let mut has_panicked = false;
     let deliver = async {
         match &batch.messages[0].unreadable {
-            None => context.broker.deliver(&batch, attempt).await,
+            None => {
+                let call = catch_panic(async { context.broker.deliver(&batch, attempt).await });
+                // A panic is like a dropped connection: smaller calls find its message.
+                call.await.unwrap_or_else(|panic| {
+                    let text = format!("the broker adapter panicked: {panic}");
+                    has_panicked = true;
+                    match size {
+                        1 => fail_first(Class::Transient, text),
+                        _ => stop(text),
+                    }
+                })
+            }
             Some(_)
                 if let Some(cause) = outbox_core::capture::unmapped_cause(&batch.messages[0]) =>
             {
@@ -158,13 +170,15 @@ pub(super) async fn publish(context: Arc<Context>, publish: Publish) -> Returned
         context.meters.sent.increment(sent as u64);
         context.published(&batch, sent, began.elapsed());
     }
+    let check = catch_panic(async { context.broker.check().await });
     let is_reachable = matches!(response.answer.stopped, Some(Stopped::Outage(_)))
         && !is_abandoned
-        && tokio::select! {
-            biased;
-            () = context.stop.cancelled() => false,
-            checked = timeout(limits::BROKER_CHECK_MAX, context.broker.check()) => matches!(checked, Ok(Ok(()))),
-        };
+        && (has_panicked
+            || tokio::select! {
+                biased;
+                () = context.stop.cancelled() => false,
+                checked = timeout(limits::BROKER_CHECK_MAX, check) => matches!(checked, Ok(Ok(Ok(())))),
+            });
     Returned {
         call,
         response,

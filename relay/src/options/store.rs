@@ -41,6 +41,9 @@ pub struct StoreOptions {
     /// Rewrites the texts of guards and jobs, to mask secrets or to complete the commands in
     /// their hints. Default: no change.
     pub adapt_text: TextAdapter,
+    /// The destinations that another program delivers. A new one is no renaming of these.
+    #[doc(hidden)]
+    pub external: Vec<String>,
 }
 
 impl StoreOptions {
@@ -72,6 +75,7 @@ impl Default for StoreOptions {
             records_history: true,
             reconciling: Vec::new(),
             adapt_text: Arc::new(str::to_owned),
+            external: Vec::new(),
         }
     }
 }

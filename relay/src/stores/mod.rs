@@ -34,7 +34,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::assembly::mode::Mode;
 use crate::assembly::once::Drained;
-use crate::assembly::process::Process;
+use crate::assembly::process::{Process, logging_its_end};
 use crate::error::RelayError;
 use crate::monitoring::health::Health;
 use crate::options::RelayOptions;
@@ -79,10 +79,13 @@ impl MultiStoreRelay {
     /// # Cancellation
     /// As [`crate::Relay::run`].
     pub async fn run(self, shutdown: CancellationToken) -> Result<(), RelayError> {
-        let (process, shared, monitor) = self.start(Mode::ManyStores).await?;
-        daemon::run(shared, &monitor, &shutdown).await;
-        process.end().await;
-        Ok(())
+        logging_its_end(async {
+            let (process, shared, monitor) = self.start(Mode::ManyStores).await?;
+            daemon::run(shared, &monitor, &shutdown).await;
+            process.end().await;
+            Ok(())
+        })
+        .await
     }
 
     /// Like [`crate::Relay::run_once`], for each of the current stores. Stores with work come
