@@ -25,6 +25,7 @@ pub(super) fn configuration(settings: &Settings) -> Configuration {
         .iter()
         .map(DestinationSettings::configured)
         .collect();
+    configuration.external.clone_from(&settings.external);
     configuration.from_file = settings.file.is_some() || !settings.has_default_destination;
     configuration
 }
@@ -71,10 +72,7 @@ pub(super) async fn held(
                 .filter_map(|name| address.option(name));
             templates.any(|template| template.contains("{key}"))
         };
-        let is_inherent = matches!(
-            error,
-            ConnectError::KeepsNothing | ConnectError::PublishesOnly
-        ) || configured.address().is_ok_and(has_key);
+        let is_inherent = error.shows_no_records() || configured.address().is_ok_and(has_key);
         let text = format!("read the broker of destination {name:?}: {error}");
         (classified(Problem::new((&error).into(), text)), is_inherent)
     })
@@ -135,6 +133,12 @@ pub(super) async fn publisher(
 }
 
 fn find<'a>(settings: &'a Settings, name: &str) -> Result<&'a DestinationSettings, BrokerError> {
+    if settings.external.iter().any(|external| external == name) {
+        return Err(BrokerError::Misconfigured(format!(
+            "read the broker of destination {name:?}: another program delivers it (external = \
+             true). Hint: run this command with that program"
+        )));
+    }
     let mut configured = settings.destinations.iter();
     configured
         .find(|d| d.destination.name == name)

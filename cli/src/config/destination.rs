@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use outbox_broker_adapters::{Address, AddressError, endpoint, names_stores};
+use outbox_broker_adapters::{Address, AddressError, endpoint, names_stores, own};
 use outbox_core::{Destination, OnDead, Order, Rate, RetryPolicy, TopicPattern, limits};
 use outbox_operations::difference::Configured;
 use serde::Deserialize;
@@ -26,6 +26,8 @@ pub struct DestinationSettings {
     pub max_hold: Option<Duration>,
     /// A topic that is added also gets its earlier messages, if they are recent.
     pub catch_up: bool,
+    /// Only a program that adds its broker's scheme delivers it.
+    pub(super) is_external: bool,
     /// `start` is set, even if to its default.
     pub says_start: bool,
     /// `on_dead` is set, even if to its default.
@@ -149,6 +151,18 @@ impl DestinationSettings {
         fresh.address().map_err(|error| error.to_string())
     }
 
+    /// Returns whether another program delivers it. The stock binary need not have its secrets.
+    pub(super) fn is_left_alone(&self, variable: impl Fn(&str) -> Option<String>) -> bool {
+        if !self.is_external || own::schemes().next().is_none() {
+            return self.is_external;
+        }
+        // Loading the destination reports a secret that cannot be read.
+        let mut broker = self.broker.clone();
+        let is_read = broker.fetch("broker", &variable).is_ok();
+        let scheme = broker.expose().split(':').next().unwrap_or_default();
+        is_read && !own::schemes().any(|own| own.eq_ignore_ascii_case(scheme))
+    }
+
     /// Resolves the secrets in the broker's address and options, and validates them.
     ///
     /// # Errors
@@ -260,6 +274,7 @@ impl Default for DestinationSettings {
             start: None,
             catch_up: false,
             paused: false,
+            external: false,
             exactly_once: false,
             rate: None,
         })
@@ -301,6 +316,9 @@ struct Section {
     /// Sends nothing, keeps its cursor.
     #[serde(default)]
     paused: bool,
+    /// Another program delivers it, and the stock binary leaves it alone.
+    #[serde(default)]
+    external: bool,
     /// Require a broker that stores no message twice.
     #[serde(default)]
     exactly_once: bool,
@@ -379,6 +397,7 @@ impl From<Section> for DestinationSettings {
             rate: section.rate,
             max_hold: section.retry.max_hold.map(|limit| limit.0),
             catch_up: section.catch_up,
+            is_external: section.external,
             says_start: start.is_some(),
             store: None,
             inbox: None,

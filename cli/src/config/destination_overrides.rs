@@ -20,7 +20,7 @@ const SHORT: [(&str, &str); 2] = [("OUTBOX_BROKER", "broker"), ("OUTBOX_TOPICS",
 /// The general form is `OUTBOX_DESTINATION_<NAME>_<KEY>`.
 const PREFIX: &str = "OUTBOX_DESTINATION_";
 /// Every key of a destination, except `options.*`.
-const KEYS: [&str; 18] = [
+const KEYS: [&str; 19] = [
     "name",
     "broker",
     "topics",
@@ -29,6 +29,7 @@ const KEYS: [&str; 18] = [
     "on_dead",
     "start",
     "catch_up",
+    "external",
     "paused",
     "exactly_once",
     "rate",
@@ -291,7 +292,9 @@ fn typed(key: &str, text: &str) -> Result<Value, String> {
             let pairs = pairs.ok_or_else(|| is_not("a list of TOPIC=NAME"))?;
             Ok(Value::Table(pairs))
         }
-        "catch_up" | "paused" | "exactly_once" => super::layers::boolean(text).map(Value::from),
+        "catch_up" | "external" | "paused" | "exactly_once" => {
+            super::layers::boolean(text).map(Value::from)
+        }
         "retry.max_attempts" => match text.trim().parse::<u32>() {
             Ok(number) => Ok(Value::Integer(number.into())),
             Err(_) => Err(is_not("a whole number")),

@@ -112,6 +112,9 @@ pub struct Settings {
     /// No destination is configured, so `destinations` holds the default one.
     #[serde(skip)]
     pub has_default_destination: bool,
+    /// The names of the destinations that another program delivers.
+    #[serde(skip)]
+    pub external: Vec<String>,
     /// The file that was read, if any.
     #[serde(skip)]
     pub file: Option<PathBuf>,
@@ -184,6 +187,7 @@ impl Settings {
     /// Replaces the destinations with those of `other`.
     pub fn take_destinations(&mut self, other: &Self) {
         self.destinations.clone_from(&other.destinations);
+        self.external.clone_from(&other.external);
         self.has_default_destination = other.has_default_destination;
     }
 
@@ -237,7 +241,9 @@ impl Settings {
             settings.destinations.push(DestinationSettings::default());
         }
         let variable = |name: &str| overrides.variables.get(name).cloned();
-        settings.fetch(variable, is_used, &places.unwrap_or_default())?;
+        let mut places = places.unwrap_or_default();
+        settings.set_external_aside(variable, &mut places);
+        settings.fetch(variable, is_used, &places)?;
         store_url::validate(&settings)?;
         let resolved = settings.resolve_stores(variable);
         resolved.map_err(|e| format!("{}: {e}", overrides.path().display()))?;
@@ -250,6 +256,24 @@ impl Settings {
             settings.placeholders()?;
         }
         settings.select_listed()
+    }
+
+    /// Keeps only the names of the destinations that another program delivers. `places` has an entry
+    /// for each destination of the file.
+    fn set_external_aside(
+        &mut self,
+        variable: impl Fn(&str) -> Option<String>,
+        places: &mut Vec<String>,
+    ) {
+        for at in (0..self.destinations.len()).rev() {
+            if self.destinations[at].is_left_alone(&variable) {
+                let name = self.destinations.remove(at).destination.name;
+                self.external.insert(0, name);
+                if at < places.len() {
+                    places.remove(at);
+                }
+            }
+        }
     }
 
     /// Checks that a relay has a value for each `{store}` of the destinations.
@@ -303,7 +327,7 @@ impl Settings {
             fetched.map_err(|e| format!("{place}: {e}"))?;
         }
         let names = self.destinations.iter().map(|d| d.destination.name.clone());
-        let names: Vec<_> = names.collect();
+        let names: Vec<_> = names.chain(self.external.clone()).collect();
         let reconciling = self.reconciling.iter_mut();
         for reconciling in reconciling.filter(|_| is_used("reconcile")) {
             let fetched = reconciling.fetch(&names, &variable);

@@ -12,7 +12,7 @@ const CRATE_ROOTS: &[&str] = &[
     "outbox-sqlite/src/lib.rs",
     "consumer/src/lib.rs",
     "broker-adapters/kafka/src/lib.rs",
-    "cli/src/main.rs",
+    "cli/src/lib.rs",
 ];
 
 /// Returns the row of each top-level module, counted from the top.

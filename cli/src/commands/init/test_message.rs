@@ -267,7 +267,7 @@ async fn read_back(
 ) -> Result<Option<String>, Box<dyn Error>> {
     match endpoint(&destination.address()?)?.held().await {
         Ok(source) => find(&*source, topic.parse()?, id).await.map(Some),
-        Err(ConnectError::KeepsNothing) => Ok(None),
+        Err(ConnectError::KeepsNothing | ConnectError::ListsNothing) => Ok(None),
         Err(error) => Err(error.into()),
     }
 }

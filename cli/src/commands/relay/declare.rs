@@ -31,6 +31,7 @@ pub fn store_options(settings: &Settings) -> StoreOptions {
             None => text,
         }
     });
+    options.external.clone_from(&settings.external);
     options
 }
 
@@ -50,6 +51,9 @@ pub fn log_destinations(settings: &Settings, stands_by: impl Fn(&str) -> bool) {
             topics = ?destination.patterns.iter().map(|p| p.as_str()).collect::<Vec<_>>(),
             "delivering"
         );
+    }
+    for destination in &settings.external {
+        tracing::info!(destination, "left to another program");
     }
 }
 

@@ -1,0 +1,10 @@
+//! The `outbox` binary.
+
+use std::process::ExitCode;
+
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
+fn main() -> ExitCode {
+    outbox_cli::Cli::new().main()
+}
