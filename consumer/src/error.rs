@@ -24,14 +24,14 @@ pub enum ConsumerError {
         limit: usize,
     },
     /// A topic pattern given to `on` is invalid. Nothing was read.
-    #[error("start consumer {consumer:?}: .on({pattern:?}): {source}")]
+    #[error("start consumer {consumer:?}: .on({pattern:?}): {}", r#source)]
     Pattern {
         /// The consumer.
         consumer: String,
         /// The pattern.
         pattern: String,
         /// What is wrong with it.
-        source: InvalidPattern,
+        r#source: InvalidPattern,
     },
     /// There is no handler. Nothing was read.
     #[error(

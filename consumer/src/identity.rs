@@ -10,8 +10,7 @@ use uuid::Uuid;
 /// The nil UUID counts as no id. A derived id detects a record that is delivered again from the
 /// same position, but not one that its producer appended twice.
 pub fn record_id(record: &Record) -> Uuid {
-    let derived = || record.partition.record_id(record.offset);
-    record.id.filter(|id| !id.is_nil()).unwrap_or_else(derived)
+    record.inbox_id()
 }
 
 /// Prefers the UUID in `id_header` to the record's id, and removes a nil one.

@@ -54,6 +54,15 @@ pub struct Consumer<I: Inbox> {
     alerts: Vec<Arc<dyn AlertSink>>,
 }
 
+impl<I: Inbox> std::fmt::Debug for Consumer<I> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Consumer")
+            .field("name", &self.name)
+            .field("topics", &self.patterns)
+            .finish_non_exhaustive()
+    }
+}
+
 impl<I: Inbox> Consumer<I> {
     /// A consumer of `source` that keeps its inbox in `inbox`. It needs a name and a handler.
     pub fn new(source: Arc<dyn Source>, inbox: I) -> Self {

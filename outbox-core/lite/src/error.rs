@@ -108,11 +108,12 @@ impl fmt::Display for OutboxError {
     }
 }
 
+// The text has every cause. Programs search the chain for a driver's error, such as a serialization
+// failure, so that one is a source too.
 impl StdError for OutboxError {
     fn source(&self) -> Option<&(dyn StdError + 'static)> {
         match self {
-            Self::Setup { source, .. } | Self::Database(source) => Some(&**source),
-            Self::Handler(error) => Some(error.get_ref()),
+            Self::Database(source) => Some(&**source),
             _ => None,
         }
     }

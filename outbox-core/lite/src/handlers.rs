@@ -24,6 +24,16 @@ pub struct Handlers<Tx> {
     otherwise: Option<Handler<Tx>>,
 }
 
+impl<Tx> std::fmt::Debug for Handlers<Tx> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let types: std::collections::BTreeSet<_> = self.by_type.keys().collect();
+        f.debug_struct("Handlers")
+            .field("types", &types)
+            .field("otherwise", &self.otherwise.is_some())
+            .finish()
+    }
+}
+
 impl<Tx> Handlers<Tx> {
     /// Returns a table without handlers.
     pub fn new() -> Self {

@@ -14,6 +14,12 @@ const INSTALLED: &str = "select max(version) from outbox_migrations where exists
     select 1 from information_schema.routines
      where routine_schema = database() and routine_name = 'outbox_enqueue_bytes')";
 
+/// The catalog needs no privilege, and has no error that would end the caller's transaction.
+const INSTALLED_ON_POSTGRES: &str = "select pg_catalog.convert_to(coalesce(max(
+           pg_catalog.substring(p.prosrc, '([0-9]+)::bigint')::bigint), 0)::text, 'UTF8')
+      from pg_catalog.pg_proc p join pg_catalog.pg_namespace n on n.oid = p.pronamespace
+     where n.nspname = 'outbox' and p.proname = 'schema_version'";
+
 /// Installs or upgrades the schema `outbox`, and does nothing if it is current. Several processes
 /// may call it at once. It leaves the session's settings as they were.
 ///
@@ -24,7 +30,7 @@ const INSTALLED: &str = "select max(version) from outbox_migrations where exists
 /// The database's error. The next call continues an interrupted upgrade.
 pub async fn migrate(mut connection: impl Driver) -> Result<(), OutboxError> {
     let migrated = match connection.dialect() {
-        Dialect::Postgres => connection.execute(POSTGRES).await,
+        Dialect::Postgres => on_postgres(&mut connection).await,
         Dialect::MySql => on_mysql(&mut connection).await,
         Dialect::Other => return Err(OutboxError::Unsupported),
     };
@@ -49,6 +55,15 @@ pub async fn migrate_at_least(connection: impl Driver, version: u32) -> Result<(
         });
     }
     migrate(connection).await
+}
+
+/// The script checks the version too, but it has a megabyte, which drivers and servers may log.
+async fn on_postgres(connection: &mut dyn Driver) -> Result<(), DriverError> {
+    let rows = connection.query(INSTALLED_ON_POSTGRES, &Row::new()).await?;
+    if column::<u32>(&rows, 0)? >= version_of(POSTGRES) {
+        return Ok(());
+    }
+    connection.execute(POSTGRES).await
 }
 
 async fn on_mysql(connection: &mut dyn Driver) -> Result<(), DriverError> {

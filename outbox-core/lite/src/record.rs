@@ -54,6 +54,14 @@ pub struct Record {
 }
 
 impl Record {
+    /// Returns the id under which an inbox accepts it.
+    #[cfg(feature = "runtime")]
+    #[doc(hidden)]
+    pub fn inbox_id(&self) -> Uuid {
+        let derived = || self.partition.record_id(self.offset);
+        self.id.filter(|id| !id.is_nil()).unwrap_or_else(derived)
+    }
+
     /// The body as JSON.
     ///
     /// # Errors

@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
@@ -12,6 +13,9 @@ use crate::handler::lock;
 use crate::message::later;
 use crate::{Dedup, Message, Timer, When, OCCURRENCE_HEADER};
 
+/// Only a test starts a fake, so a service never looks for one.
+static HAS_STARTED: AtomicBool = AtomicBool::new(false);
+
 thread_local! {
     static OF_THREAD: RefCell<Weak<Mutex<State>>> = RefCell::default();
 }
@@ -21,11 +25,15 @@ pub(crate) struct Fake(Arc<Mutex<State>>);
 
 impl Fake {
     pub(crate) fn of_thread() -> Option<Self> {
+        if !HAS_STARTED.load(Ordering::Relaxed) {
+            return None;
+        }
         let fake = OF_THREAD.try_with(|fake| fake.borrow().upgrade().map(Self));
         fake.ok().flatten().filter(|fake| fake.state().is_active)
     }
 
     pub(super) fn activate(&self) {
+        HAS_STARTED.store(true, Ordering::Relaxed);
         self.state().is_active = true;
         OF_THREAD.with(|fake| fake.replace(Arc::downgrade(&self.0)));
     }
