@@ -174,6 +174,13 @@ pub async fn connect(address: &str) -> Result<Arc<dyn Broker>, ConnectError> {
 /// One process reads all partitions of a log in a directory. With a server, the group's members
 /// share them. With `inbox:`, the consumer reads only its queue in the database.
 ///
+/// ```
+/// # use outbox_broker_adapters::{ConnectError, source};
+/// # async fn open() -> Result<(), ConnectError> {
+/// let orders = source("kafka://localhost:9092", "billing").await?;
+/// # Ok(()) }
+/// ```
+///
 /// # Errors
 /// As [`connect`], and when this kind of broker cannot be read.
 pub async fn source(address: &str, group: &str) -> Result<Arc<dyn Source>, ConnectError> {

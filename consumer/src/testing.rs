@@ -45,6 +45,12 @@ pub struct MemorySource {
     inner: Arc<Memory>,
 }
 
+impl std::fmt::Debug for MemorySource {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("MemorySource").finish_non_exhaustive()
+    }
+}
+
 #[derive(Default)]
 struct Memory {
     state: Mutex<State>,
@@ -228,6 +234,12 @@ pub struct MemoryInbox<T> {
     state: Arc<Mutex<InboxState<T>>>,
     /// Notified after each commit.
     commits: watch::Sender<()>,
+}
+
+impl<T> std::fmt::Debug for MemoryInbox<T> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("MemoryInbox").finish_non_exhaustive()
+    }
 }
 
 struct InboxState<T> {

@@ -21,6 +21,24 @@ use crate::options::{Checks, RelayOptions, StoreOptions};
 use crate::runtime::wake_up::Bell;
 
 /// Sends what is pending in one store, sharing its destinations with the other relays there.
+///
+/// `Embedded` builds one from URLs. This builds one from its parts:
+///
+/// ```
+/// # use {outbox_core::{Broker, Destination, Store}, outbox_relay::*, std::sync::Arc};
+/// # async fn run(
+/// #     (store, broker): (Arc<dyn Store>, Arc<dyn Broker>),
+/// #     destination: Destination,
+/// #     shutdown: tokio_util::sync::CancellationToken,
+/// # ) -> Result<(), RelayError> {
+/// let brokers = [(destination.name.clone(), broker)].into();
+/// let relay = Relay::new(store, brokers, RelayOptions::default())
+///     .with_store_options(StoreOptions::declaring([destination]))
+///     .preflight()
+///     .await?;
+/// relay.run(shutdown).await
+/// # }
+/// ```
 pub struct Relay(OnlyStore);
 
 impl std::fmt::Debug for Relay {

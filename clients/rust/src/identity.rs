@@ -1,5 +1,6 @@
-//! Finds a message's id in a broker's headers.
+//! Finds a message's id in a record, or in a broker's headers.
 
+use outbox_core::Record;
 use uuid::Uuid;
 
 /// The CloudEvents id in the bindings for Kafka, RabbitMQ, AMQP 1.0 and HTTP.
@@ -19,4 +20,13 @@ pub fn message_id(
         (!id.is_nil()).then_some((rank, id))
     });
     ids.min_by_key(|(rank, _)| *rank).map(|(_, id)| id)
+}
+
+/// Returns the id of a record's message. A record that did not come from an outbox gets an id that
+/// is derived from its position, and so does one with the nil UUID.
+///
+/// A derived id detects a record that is delivered again from the same position, but not one that
+/// its producer appended twice.
+pub fn record_id(record: &Record) -> Uuid {
+    record.inbox_id()
 }

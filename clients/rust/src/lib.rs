@@ -31,85 +31,65 @@
 //! # Ok(()) }
 //! ```
 //!
-//! No feature is on by default. Enable one for your database driver, and one for each broker that
-//! this process connects to. A service that needs neither `Consumer` nor `relay` can use the
-//! smaller `commitsend-lite`, which has the same names. `docs/clients/rust.md` is the manual.
+//! # Where to look
+//! | to | use |
+//! |---|---|
+//! | install the tables | [`migrate`] |
+//! | enqueue in your transaction | [`Outbox`] and [`Message`] |
+//! | deliver | `outbox relay` beside your service, or `relay::Embedded` inside it |
+//! | deliver to a system of your own | `relay::Sink` |
+//! | apply each message once | `Consumer` and [`Handlers`] |
+//! | run them together | `RunGroup` |
+//! | test | [`testing`] |
+//!
+//! # Features
+//! None is on by default. Enable one for your database driver, and then what this process does.
 //!
 //! | feature | adds |
 //! |---|---|
-//! | `sqlx08-postgres`, `sqlx08-mysql`, `sqlx09-postgres`, `sqlx09-mysql`, `sea-orm1`, `sea-orm2`, `diesel-postgres`, `diesel-mysql`, `tokio-postgres` | that driver, for [`Outbox`] and `DatabaseInbox` |
-//! | `consumer` | `Consumer`, which needs no broker, and `source` for the URL `inbox:` |
-//! | `kafka`, `rabbitmq` and the other brokers | that broker for `source` and `connect`, and the feature `consumer` |
-//! | `relay` | the module `relay`, to run a relay in your process |
-//! | `sqlx-postgres`, `sqlx-mysql`, `sqlx-sqlite` | the relay's store, erasure and a faster inbox on sqlx 0.9, in a module of that name |
-//! | `tokio-postgres`, `diesel`, `diesel-async` | an `Outbox` with erasure, in a module of that name |
-//! | `zookeeper` | `ZookeeperInbox` |
+//! | `sqlx08-postgres`, `sqlx08-mysql`, `sqlx09-postgres`, `sqlx09-mysql`, `sea-orm1`, `sea-orm2`, `diesel-postgres`, `diesel-mysql`, `tokio-postgres` | your driver |
+//! | `consumer` | `Consumer`, which needs no broker |
+//! | `relay-postgres`, `relay-mysql` | the module `relay`, for that database |
+//! | `kafka`, `rabbitmq`, `nats`, `redis`, `mqtt`, `amqp1`, `aws`, `pubsub`, `rocketmq`, `http`, `postgres-table`, `bundled-broker` | that broker, for the consumer and the relay |
+//! | `cli` | `relay::Cli`: the `outbox` command with brokers of your own |
 //! | `opentelemetry` | `trace_context` |
+//!
+//! The module [`drivers`] names further features, for erasure and SQLite. A service that only
+//! enqueues can use the smaller `commitsend-lite`, which has the same names.
 
-#[cfg(feature = "diesel")]
-pub mod diesel;
-#[cfg(feature = "diesel-async")]
-pub mod diesel_async;
+#![cfg_attr(docsrs, feature(doc_cfg))]
+
+pub mod drivers;
 pub mod portable;
+pub mod ports;
 #[cfg(feature = "relay")]
 pub mod relay;
-#[cfg(feature = "sqlx-mysql")]
-pub mod sqlx_mysql;
-#[cfg(feature = "sqlx-postgres")]
-pub mod sqlx_postgres;
-#[cfg(feature = "sqlx-sqlite")]
-pub mod sqlx_sqlite;
-#[cfg(feature = "tokio-postgres")]
-pub mod tokio_postgres;
+pub mod testing;
 
-#[cfg(any(feature = "tokio-postgres", feature = "diesel"))]
-mod calls;
-#[cfg(feature = "relay")]
-mod embedded;
-#[cfg(any(feature = "tokio-postgres", feature = "diesel"))]
-mod error;
 mod identity;
 #[cfg(feature = "consumer")]
 mod inbox;
 #[cfg(all(feature = "consumer", not(feature = "brokers")))]
 mod no_broker;
-#[cfg(any(
-    feature = "sqlx-postgres",
-    feature = "sqlx-mysql",
-    feature = "sqlx-sqlite",
-    feature = "tokio-postgres",
-    feature = "diesel"
-))]
-mod recorded;
-#[cfg(any(
-    feature = "sqlx-postgres",
-    feature = "tokio-postgres",
-    feature = "diesel"
-))]
-mod schema;
+#[cfg(any(feature = "consumer", feature = "relay"))]
+mod run_group;
 #[cfg(any(feature = "consumer", feature = "relay"))]
 mod signals;
-#[cfg(any(feature = "tokio-postgres", feature = "diesel"))]
-mod statements;
 #[cfg(feature = "opentelemetry")]
 mod trace;
 
 pub use commitsend_lite::{
-    Class, Connections, Database, Delivery, Dialect, Driver, DriverError, HandlerError, HandlerTx,
-    Handlers, Outbox, OutboxError, PoolUsage, Reply, Row, TopicPartition, Transactional,
-    UnknownTypeError, WithoutTransaction, blocking, migrate, migrate_at_least,
+    Class, Delivery, Driver, HandlerError, HandlerTx, Handlers, Outbox, OutboxError,
+    TopicPartition, UnknownTypeError, WithoutTransaction, blocking, migrate, migrate_at_least,
 };
-pub use identity::message_id;
+pub use identity::{message_id, record_id};
 pub use outbox_core::{
-    Dedup, Erased, Headers, Inbox, InboxError, InvalidMessage, Message, Record, RetryPolicy,
-    Source, SourceError, StoreError, Stretch, Subjects, Timer, When,
+    Dedup, Headers, InvalidMessage, Isolation, Message, Rate, Record, RetryPolicy, Timer, When,
 };
 pub use uuid::Uuid;
 
 #[cfg(any(feature = "sea-orm1", feature = "sea-orm2"))]
 pub use commitsend_lite::SeaOrm;
-#[cfg(any(feature = "tokio-postgres", feature = "diesel"))]
-pub use error::Error;
 #[cfg(feature = "consumer")]
 pub use inbox::DatabaseInbox;
 #[cfg(all(feature = "consumer", not(feature = "brokers")))]
@@ -119,14 +99,14 @@ pub use outbox_broker_adapters::{ConnectError, connect, source};
 #[cfg(feature = "consumer")]
 pub use outbox_consumer::{
     CORRELATION_ID, Consumer, ConsumerError, DeadPolicy, DeadRecord, Health, HealthState, REPLY_TO,
-    Replies, UnknownTypePolicy, Waiting, record_id, reply,
+    Replies, UnknownTypePolicy, Waiting, reply,
 };
-#[cfg(feature = "consumer")]
-pub use outbox_core::{Alert, AlertSink, Isolation, Rate};
 #[cfg(feature = "redis")]
 pub use outbox_redis::RedisInbox;
 #[cfg(feature = "zookeeper")]
 pub use outbox_zookeeper::ZookeeperInbox;
+#[cfg(any(feature = "consumer", feature = "relay"))]
+pub use run_group::{Run, RunError, RunGroup};
 #[cfg(any(feature = "consumer", feature = "relay"))]
 pub use signals::shutdown_signal;
 #[cfg(any(feature = "consumer", feature = "relay"))]
@@ -134,9 +114,11 @@ pub use tokio_util::sync::CancellationToken;
 #[cfg(feature = "opentelemetry")]
 pub use trace::trace_context;
 
-/// Runs your real handlers in a test, without a relay or a broker.
-pub mod testing {
-    pub use commitsend_lite::testing::*;
-    #[cfg(feature = "consumer")]
-    pub use outbox_consumer::testing::*;
-}
+// The released paths of what `drivers` and `ports` document.
+#[doc(hidden)]
+pub use drivers::*;
+#[doc(hidden)]
+pub use ports::{
+    Alert, AlertSink, Connections, Database, Dialect, DriverError, Inbox, InboxError, PoolUsage,
+    Reply, Row, Source, SourceError, Stretch, Transactional,
+};

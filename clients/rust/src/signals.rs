@@ -5,6 +5,13 @@ use tokio_util::sync::CancellationToken;
 /// Returns a token that SIGINT or SIGTERM cancels, or Ctrl-C on Windows. From then on these signals
 /// no longer end the process by themselves. Call it inside a Tokio runtime.
 ///
+/// ```
+/// # async fn run() -> std::io::Result<()> {
+/// let shutdown = commitsend::shutdown_signal()?;
+/// shutdown.cancelled().await;
+/// # Ok(()) }
+/// ```
+///
 /// # Errors
 /// The operating system rejects the signal handler.
 pub fn shutdown_signal() -> std::io::Result<CancellationToken> {

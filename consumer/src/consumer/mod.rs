@@ -30,10 +30,26 @@ use crate::state::pool::Pool;
 use crate::state::{SharedPacer, State, one_line};
 use crate::transaction::{self, Applier};
 
-/// Reads records and applies each exactly once. See the crate's documentation for an example.
+/// Reads records and applies each exactly once.
 ///
 /// Records of one key (of whatever topic) are applied in the order in which the source holds
 /// them, one at a time; those of different keys in parallel, by [`Consumer::workers`].
+///
+/// ```
+/// # use {commitsend_lite::Handlers, outbox_consumer::*, outbox_core::{Inbox, Source}};
+/// # async fn run<I: Inbox>(
+/// #     (source, inbox): (std::sync::Arc<dyn Source>, I),
+/// #     handlers: Handlers<I::Tx>,
+/// #     shutdown: tokio_util::sync::CancellationToken,
+/// # ) -> Result<(), ConsumerError> {
+/// // `source` is `commitsend::source(url, "billing").await?`, and `inbox` a `DatabaseInbox`.
+/// Consumer::new(source, inbox)
+///     .name("billing")
+///     .handlers("orders", handlers)
+///     .run(shutdown)
+///     .await
+/// # }
+/// ```
 #[must_use = "the consumer reads nothing until .run(…) is awaited"]
 pub struct Consumer<I: Inbox> {
     source: Arc<dyn Source>,

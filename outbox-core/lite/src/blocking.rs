@@ -12,6 +12,16 @@ use crate::{Dedup, Driver, Message, OutboxError, Timer};
 
 /// An [`Outbox`](crate::Outbox) whose calls block. For another schema or a trace context, convert
 /// one with `into()`.
+///
+/// ```
+/// # use commitsend_lite::{Driver, Message, OutboxError, blocking};
+/// // Call it inside Diesel's `conn.transaction(|conn| …)`.
+/// fn order_placed(conn: &mut impl Driver, id: i64) -> Result<(), OutboxError> {
+///     let event = Message::event("orders", "order.placed", &id)?;
+///     blocking::Outbox::default().enqueue(conn, event.key(id))?;
+///     Ok(())
+/// }
+/// ```
 #[derive(Clone, Debug, Default)]
 pub struct Outbox(crate::Outbox);
 

@@ -27,6 +27,12 @@ pub struct Connections<C> {
     idle: Mutex<Vec<C>>,
 }
 
+impl<C> std::fmt::Debug for Connections<C> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Connections").finish_non_exhaustive()
+    }
+}
+
 impl<C: Transactional> Connections<C> {
     /// `connect` opens a connection.
     pub fn new<F, Fut, E>(connect: F) -> Self

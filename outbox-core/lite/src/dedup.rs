@@ -9,6 +9,14 @@ const WINDOW_DAYS_MAX: u64 = 366;
 
 /// The first enqueue with this key stores its message. Later ones for the same topic store nothing
 /// and get that message's id, until the first one's window has ended.
+///
+/// ```
+/// # use commitsend_lite::{Dedup, Driver, Message, Outbox, OutboxError};
+/// # async fn welcome(tx: impl Driver, message: Message) -> Result<(), OutboxError> {
+/// let once_a_day = Dedup::new("welcome-42", std::time::Duration::from_secs(86_400));
+/// Outbox::default().enqueue_once(tx, message, &once_a_day).await?;
+/// # Ok(()) }
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Dedup {

@@ -18,6 +18,23 @@ type Handler<Tx> = Arc<dyn Fn(Arc<Record>, HandlerTx<Tx>) -> Handling + Send + S
 ///
 /// A type without a handler is an [`UnknownTypeError`]. A payload that its handler's type cannot
 /// read is a permanent error: a consumer stores that message as a dead letter.
+///
+/// ```
+/// # use commitsend_lite::{HandlerError, HandlerTx, Handlers};
+/// # type Tx = ();
+/// #[derive(serde::Deserialize)]
+/// struct OrderPlaced {
+///     id: i64,
+/// }
+///
+/// // What it writes through `tx` commits exactly once.
+/// async fn bill(order: OrderPlaced, tx: HandlerTx<Tx>) -> Result<(), HandlerError> {
+///     println!("attempt {} to bill order {}", tx.attempt(), order.id);
+///     Ok(())
+/// }
+///
+/// let handlers = Handlers::new().on("order.placed", bill).ignore("order.viewed");
+/// ```
 #[must_use]
 pub struct Handlers<Tx> {
     by_type: HashMap<String, Handler<Tx>>,

@@ -33,7 +33,7 @@ pub const RESERVED_HEADERS: [&str; 5] = [
 /// written, and names the field, its size and the limit.
 ///
 /// ```
-/// use commitsend_lite::Message;
+/// # use commitsend_lite::Message;
 /// let order = serde_json::json!({"id": 42});
 /// let message = Message::event("orders", "order.placed", &order)?.key(42);
 /// assert_eq!(message.key.as_deref(), Some("42"));

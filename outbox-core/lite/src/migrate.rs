@@ -26,6 +26,14 @@ const INSTALLED_ON_POSTGRES: &str = "select pg_catalog.convert_to(coalesce(max(
 /// `connection` is one connection or a transaction, not a pool. On MySQL, an installation or
 /// upgrade commits an open transaction, as all DDL does.
 ///
+/// ```
+/// # use commitsend_lite::{Driver, OutboxError, migrate};
+/// // With sqlx, pass `pool.acquire().await?`.
+/// async fn at_startup(connection: impl Driver) -> Result<(), OutboxError> {
+///     migrate(connection).await
+/// }
+/// ```
+///
 /// # Errors
 /// The database's error. The next call continues an interrupted upgrade.
 pub async fn migrate(mut connection: impl Driver) -> Result<(), OutboxError> {

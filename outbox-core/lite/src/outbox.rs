@@ -20,6 +20,16 @@ pub(crate) const SCHEMA: &str = "outbox";
 ///
 /// Every call fails outside a transaction. [`OutboxError::Invalid`] leaves the transaction intact. After
 /// any other error, roll it back.
+///
+/// ```
+/// # use commitsend_lite::{Driver, Message, Outbox, OutboxError};
+/// // `tx` is your transaction, such as sqlx's `&mut tx` or SeaORM's `&txn`.
+/// async fn order_placed(tx: impl Driver, id: i64) -> Result<(), OutboxError> {
+///     let event = Message::event("orders", "order.placed", &id)?;
+///     Outbox::default().enqueue(tx, event.key(id)).await?;
+///     Ok(())
+/// }
+/// ```
 #[derive(Clone, Debug)]
 pub struct Outbox {
     schema: Arc<str>,

@@ -16,7 +16,7 @@ pub const OCCURRENCE_HEADER: &str = "outbox-occurrence";
 ///
 /// ```
 /// use std::time::Duration;
-/// use commitsend_lite::{Message, Timer};
+/// # use commitsend_lite::{Message, Timer};
 /// let message = Message::event("orders", "order.timed_out", &42)?.key(42);
 /// let timer = Timer::after("order-42-timeout", Duration::from_secs(900), message);
 /// timer.validate()?;

@@ -16,6 +16,12 @@ pub struct HoldLimit {
     limit: Duration,
 }
 
+impl std::fmt::Debug for HoldLimit {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("HoldLimit").finish_non_exhaustive()
+    }
+}
+
 impl HoldLimit {
     /// Wraps `broker`. With a `limit` of zero, every rejection uses an attempt.
     pub fn new(broker: Arc<dyn Broker>, limit: Duration) -> Self {

@@ -20,6 +20,12 @@ pub struct Paced {
     pacer: Arc<SharedPacer>,
 }
 
+impl std::fmt::Debug for Paced {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Paced").finish_non_exhaustive()
+    }
+}
+
 impl Paced {
     /// Wraps `broker`. All calls through the result share `rate`.
     pub fn new(broker: Arc<dyn Broker>, rate: Rate) -> Self {

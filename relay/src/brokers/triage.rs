@@ -19,6 +19,12 @@ pub struct Triage {
     evidence: Mutex<HashMap<Arc<str>, Evidence>>,
 }
 
+impl std::fmt::Debug for Triage {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Triage").finish_non_exhaustive()
+    }
+}
+
 impl Triage {
     /// Wraps `broker`.
     pub fn new(broker: Arc<dyn Broker>) -> Self {

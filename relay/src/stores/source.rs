@@ -64,6 +64,12 @@ pub struct OpenedStore {
     pub options: StoreOptions,
 }
 
+impl std::fmt::Debug for OpenedStore {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("OpenedStore").finish_non_exhaustive()
+    }
+}
+
 impl OpenedStore {
     /// Returns a store with the built-in checks and the default options.
     pub fn new(store: Arc<dyn Store>, brokers: BTreeMap<String, Arc<dyn Broker>>) -> Self {

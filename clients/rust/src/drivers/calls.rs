@@ -10,9 +10,9 @@ use outbox_core::{
 use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
-use crate::error::{GRANT_OPERATOR, GRANT_WRITER};
-use crate::schema::Schema;
-use crate::statements::{columns, time};
+use crate::drivers::error::{GRANT_OPERATOR, GRANT_WRITER};
+use crate::drivers::schema::Schema;
+use crate::drivers::statements::{columns, time};
 
 const SET_TIMER: &str = "set_timer_bytes(t[8], t[1], payload, t[2], t[9]::timestamptz,
     t[10]::interval, t[11], t[12], t[13]::interval, t[3], t[4]::jsonb, t[7]::uuid)";
@@ -140,7 +140,7 @@ macro_rules! define_calls {
                 message: $crate::Message,
                 dedup: &$crate::Dedup,
             ) -> Result<$crate::Uuid, Error> {
-                let call = $crate::calls::enqueue_once(message, dedup, &self.trace_context)?;
+                let call = $crate::drivers::calls::enqueue_once(message, dedup, &self.trace_context)?;
                 self.call(tx, &call)$(.$await)?
             }
 
@@ -153,7 +153,7 @@ macro_rules! define_calls {
                 tx: $tx,
                 timer: $crate::Timer,
             ) -> Result<$crate::Uuid, Error> {
-                let call = $crate::calls::set_timer(timer, &self.trace_context)?;
+                let call = $crate::drivers::calls::set_timer(timer, &self.trace_context)?;
                 self.call(tx, &call)$(.$await)?
             }
 
@@ -163,7 +163,7 @@ macro_rules! define_calls {
             /// # Errors
             /// As [`Outbox::enqueue`].
             pub $($async)? fn cancel_timer(&self, tx: $tx, name: &str) -> Result<bool, Error> {
-                let call = $crate::calls::cancel_timer(name)?;
+                let call = $crate::drivers::calls::cancel_timer(name)?;
                 self.call(tx, &call)$(.$await)?
             }
 
@@ -176,7 +176,7 @@ macro_rules! define_calls {
                 tx: $tx,
                 subjects: &$crate::Subjects,
             ) -> Result<$crate::Erased, Error> {
-                self.call(tx, &$crate::calls::erase(subjects, false))$(.$await)?
+                self.call(tx, &$crate::drivers::calls::erase(subjects, false))$(.$await)?
             }
 
             /// A dry run of [`Outbox::erase`]: returns the counts and changes nothing.
@@ -188,7 +188,7 @@ macro_rules! define_calls {
                 tx: $tx,
                 subjects: &$crate::Subjects,
             ) -> Result<$crate::Erased, Error> {
-                self.call(tx, &$crate::calls::erase(subjects, true))$(.$await)?
+                self.call(tx, &$crate::drivers::calls::erase(subjects, true))$(.$await)?
             }
         }
     };

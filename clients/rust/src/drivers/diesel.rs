@@ -13,11 +13,11 @@ use outbox_core::limits::PAYLOAD_BYTES_MAX;
 use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
-use crate::calls::{Call, define_calls};
-use crate::error::{GRANT_READER, GRANT_WRITER, INSTALL_SCHEMA};
-use crate::recorded;
-use crate::schema::Schema;
-use crate::statements::{self, Batch, CHECK_MARK, IS_CALLABLE, MARK, define_outbox};
+use crate::drivers::calls::{Call, define_calls};
+use crate::drivers::error::{GRANT_READER, GRANT_WRITER, INSTALL_SCHEMA};
+use crate::drivers::recorded;
+use crate::drivers::schema::Schema;
+use crate::drivers::statements::{self, Batch, CHECK_MARK, IS_CALLABLE, MARK, define_outbox};
 
 /// The error of this module. It can be the error type of `conn.transaction(…)`.
 pub type Error = crate::Error<diesel::result::Error>;

@@ -13,15 +13,17 @@ use outbox_core::limits::PAYLOAD_BYTES_MAX;
 use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
-use crate::calls::{Call, define_calls};
-use crate::diesel::{Value, accept_query, call_query, enqueue_query, to_messages, with_hint};
-use crate::error::{GRANT_READER, GRANT_WRITER};
-use crate::schema::Schema;
-use crate::statements::{
+use crate::drivers::calls::{Call, define_calls};
+use crate::drivers::diesel::{
+    Value, accept_query, call_query, enqueue_query, to_messages, with_hint,
+};
+use crate::drivers::error::{GRANT_READER, GRANT_WRITER};
+use crate::drivers::schema::Schema;
+use crate::drivers::statements::{
     self, Batch, CHECK_MARK, CHECK_TRANSACTION, IS_CALLABLE, MARK, define_outbox,
 };
 
-pub use crate::diesel::Error;
+pub use crate::drivers::diesel::Error;
 
 define_outbox!();
 define_calls!(&mut AsyncPgConnection, async, await);

@@ -8,7 +8,7 @@ use outbox_core::InvalidMessage;
 pub enum Error<E> {
     /// An argument breaks a limit. Nothing was sent to the database, and the transaction is intact.
     #[error("invalid message: {0}")]
-    Invalid(#[from] InvalidMessage),
+    Invalid(InvalidMessage),
     /// The connection is not in a transaction. Nothing was written.
     #[error(
         "the connection is not in a transaction, so this write would commit without yours. Hint: \
@@ -24,11 +24,17 @@ pub enum Error<E> {
         /// How to fix it.
         hint: &'static str,
         /// The driver's error.
-        source: E,
+        r#source: E,
     },
     /// Any other error of the driver, such as a serialization failure.
     #[error(transparent)]
     Database(E),
+}
+
+impl<E> From<InvalidMessage> for Error<E> {
+    fn from(error: InvalidMessage) -> Self {
+        Self::Invalid(error)
+    }
 }
 
 pub(crate) const INSTALL_SCHEMA: &str = "run `outbox init`, or check the schema's name";

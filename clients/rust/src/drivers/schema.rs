@@ -35,7 +35,7 @@ impl Schema {
         format!("select coalesce(max(seq), 0) from {self}.message")
     }
 
-    /// Selects the two arguments of [`crate::recorded::message`] for each message after `seq`.
+    /// Selects the two arguments of [`crate::drivers::recorded::message`] for each message after `seq`.
     pub(crate) fn messages_after(&self, seq: i64) -> String {
         format!(
             "select json_build_array(id, topic, key, content_type, headers,

@@ -4,7 +4,7 @@ use outbox_core::{Inbox, InboxError, Message};
 use sqlx::MySqlConnection;
 use uuid::Uuid;
 
-use crate::recorded;
+use crate::drivers::recorded;
 
 pub use outbox_mysql::{
     ConnectionSettings, Login, MySqlInbox, MySqlStore, Outbox, PasswordProvider, Role,

@@ -4,8 +4,8 @@ use outbox_core::{Inbox, InboxError, Message};
 use sqlx::{AssertSqlSafe, Executor, PgConnection};
 use uuid::Uuid;
 
-use crate::recorded;
-use crate::schema::Schema;
+use crate::drivers::recorded;
+use crate::drivers::schema::Schema;
 
 pub use outbox_postgres::{
     ConnectionSettings, Connector, Login, Outbox, PasswordCommand, PasswordProvider, PostgresInbox,

@@ -4,7 +4,7 @@ use outbox_core::{Inbox, InboxError, Message};
 use sqlx::{Executor, SqliteConnection};
 use uuid::Uuid;
 
-use crate::recorded;
+use crate::drivers::recorded;
 
 pub use outbox_sqlite::{Outbox, SqliteInbox, SqliteStore, pool};
 

@@ -7,7 +7,7 @@ use outbox_core::limits::{PAYLOAD_BYTES_CEILING, PAYLOAD_BYTES_MAX};
 use outbox_core::{InvalidMessage, Message, TraceContext};
 use uuid::Uuid;
 
-use crate::schema::Schema;
+use crate::drivers::schema::Schema;
 
 /// Marks the transaction before a handler runs.
 pub(crate) const MARK: &str = "savepoint outbox_once";
@@ -158,7 +158,7 @@ macro_rules! define_outbox {
         /// The default uses the schema `outbox`. Cheap to clone.
         #[derive(Clone, Debug, Default)]
         pub struct Outbox {
-            schema: $crate::schema::Schema,
+            schema: $crate::drivers::schema::Schema,
             trace_context: outbox_core::TraceContext,
         }
 
@@ -166,7 +166,7 @@ macro_rules! define_outbox {
             /// Uses another schema than `outbox`.
             pub fn with_schema(schema: impl AsRef<str>) -> Self {
                 Self {
-                    schema: $crate::schema::Schema::new(schema.as_ref()),
+                    schema: $crate::drivers::schema::Schema::new(schema.as_ref()),
                     trace_context: outbox_core::TraceContext::default(),
                 }
             }

@@ -10,11 +10,11 @@ use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{GenericClient, Row, Transaction};
 use uuid::Uuid;
 
-use crate::calls::{Call, define_calls};
-use crate::error::{GRANT_READER, GRANT_WRITER, INSTALL_SCHEMA};
-use crate::recorded;
-use crate::schema::Schema;
-use crate::statements::{
+use crate::drivers::calls::{Call, define_calls};
+use crate::drivers::error::{GRANT_READER, GRANT_WRITER, INSTALL_SCHEMA};
+use crate::drivers::recorded;
+use crate::drivers::schema::Schema;
+use crate::drivers::statements::{
     self, Batch, CHECK_MARK, CHECK_TRANSACTION, IS_CALLABLE, MARK, define_outbox,
 };
 

@@ -15,11 +15,30 @@ use uuid::Uuid;
 /// The inbox of a [`Consumer`](crate::Consumer) in your own pool, so that handlers get your
 /// driver's transaction. The login needs only the role `outbox_writer`. The pool needs one
 /// connection for each worker, and one more.
+///
+/// ```
+/// use commitsend::{Consumer, DatabaseInbox, Handlers};
+///
+/// # async fn run(pool: sqlx::PgPool) -> Result<(), Box<dyn std::error::Error>> {
+/// let handlers = Handlers::new().ignore("order.viewed");
+/// Consumer::without_broker(DatabaseInbox::new(pool))
+///     .name("billing")
+///     .handlers("orders", handlers)
+///     .run(commitsend::shutdown_signal()?)
+///     .await?;
+/// # Ok(()) }
+/// ```
 pub struct DatabaseInbox<D> {
     database: D,
     schema: String,
     /// Known from the first transaction on.
     dialect: OnceLock<Dialect>,
+}
+
+impl<D> std::fmt::Debug for DatabaseInbox<D> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("DatabaseInbox").finish_non_exhaustive()
+    }
 }
 
 impl<D: Database> DatabaseInbox<D> {

@@ -1,34 +1,55 @@
 //! An embedded relay in a few lines.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 
-use outbox_broker_adapters::inbox::{InboxBroker, InboxUrl};
-use outbox_broker_adapters::{Address, connect};
+use commitsend_lite::internal::describe;
+use outbox_broker_kit::sink::Sink;
 use outbox_core::store_rules::NO_DATABASE_HINT;
-use outbox_core::{Broker, Destination, Store, StoreError};
-use outbox_relay::{Relay, RelayOptions, StoreOptions, Watching};
-use tokio::sync::OnceCell;
+use outbox_core::{Store, StoreError};
+use outbox_relay::{Reconciling, Relay, RelayError, RelayOptions, StoreOptions};
 
-type Failure = Box<dyn std::error::Error + Send + Sync>;
+use super::inboxes::Inboxes;
+use super::reconcile::Scheduled;
+use super::{AnyError, DestinationConfig, store};
 
-/// Builds a [`Relay`] from URLs, with the guards of `outbox relay`.
+/// Builds a [`Relay`] that runs in your process, with the guards and jobs of `outbox relay`.
+///
+/// Every replica of your service can run one. One of them leads each destination at a time.
+///
+/// ```no_run
+/// # async fn run(database_url: String) -> Result<(), Box<dyn std::error::Error>> {
+/// use commitsend::relay::Embedded;
+///
+/// let relay = Embedded::new(database_url)
+///     .destination("events", &["orders.*"], "kafka://localhost:9092")
+///     .connect()
+///     .await?;
+/// relay.run(commitsend::shutdown_signal()?).await?;
+/// # Ok(()) }
+/// ```
 #[must_use]
 pub struct Embedded {
     store_url: String,
-    /// Each with its name, its topics and its broker's URL.
-    destinations: Vec<(String, Vec<String>, String)>,
+    schema: Option<String>,
+    destinations: Vec<DestinationConfig>,
     options: RelayOptions,
     catches_up: bool,
     waits_for_store: bool,
 }
 
 impl Embedded {
-    /// `store_url` needs the feature `sqlx-postgres` or `sqlx-mysql`. The relay has its own
-    /// connections, whichever driver your service uses.
+    /// `store_url` names the database with the outbox. It needs the feature `relay-postgres` or
+    /// `relay-mysql`. The relay has its own connections, whichever driver your service uses.
+    #[cfg_attr(
+        not(any(feature = "sqlx-postgres", feature = "sqlx-mysql")),
+        deprecated = "it cannot open a database without the feature relay-postgres or relay-mysql"
+    )]
     pub fn new(store_url: impl Into<String>) -> Self {
         Self {
             store_url: store_url.into(),
+            schema: None,
             destinations: Vec::new(),
             options: RelayOptions::default(),
             catches_up: false,
@@ -42,10 +63,24 @@ impl Embedded {
     /// `inbox:billing` delivers to the consumer `billing` through the store's database, and needs
     /// no broker feature. `inbox:billing?database=URL`, percent-encoded, names another database.
     /// The relay alerts when a consumer in either database lags.
-    pub fn destination(mut self, name: &str, topics: &[&str], broker_url: &str) -> Self {
-        let topics = topics.iter().map(|&topic| topic.to_owned()).collect();
-        self.destinations
-            .push((name.to_owned(), topics, broker_url.to_owned()));
+    pub fn destination(self, name: &str, topics: &[&str], broker_url: &str) -> Self {
+        self.destination_with(DestinationConfig::new(name, topics, broker_url))
+    }
+
+    /// Like [`Embedded::destination`], for a system of your own.
+    pub fn sink(self, name: &str, topics: &[&str], sink: impl Sink) -> Self {
+        self.destination_with(DestinationConfig::sink(name, topics, sink))
+    }
+
+    /// Adds a destination with settings of its own, such as its start or its retries.
+    pub fn destination_with(mut self, destination: DestinationConfig) -> Self {
+        self.destinations.push(destination);
+        self
+    }
+
+    /// Uses another PostgreSQL schema than `outbox`.
+    pub fn schema(mut self, name: impl Into<String>) -> Self {
+        self.schema = Some(name.into());
         self
     }
 
@@ -77,56 +112,57 @@ impl Embedded {
         self.try_connect().await.map_err(EmbedError)
     }
 
-    async fn try_connect(mut self) -> Result<Relay, Failure> {
+    async fn try_connect(mut self) -> Result<Relay, AnyError> {
         if self.destinations.is_empty() {
             return Err("it has no destination. Hint: call `destination`".into());
         }
         let store = self.open_store().await?;
-        let mut inboxes = Inboxes::default();
-        let (mut brokers, mut declared, mut shapes) = (BTreeMap::new(), Vec::new(), Vec::new());
-        for (name, topics, url) in self.destinations {
+        let (mut inboxes, mut brokers) = (Inboxes::default(), BTreeMap::new());
+        let mut store_options = StoreOptions::declaring([]);
+        // That flag reads the schedule from `outbox.toml`.
+        store_options.adapt_text =
+            Arc::new(|text| text.replace("reconcile --scheduled", "reconcile"));
+        for mut destination in self.destinations {
+            let name = destination.name.clone();
             if brokers.contains_key(&name) {
                 return Err(format!("two destinations are named {name:?}").into());
             }
-            let address: Address = url.parse()?;
-            // The store shows the text to operators, and neither kind displays secrets.
-            let (shown, broker) = match InboxUrl::of(&address)? {
-                Some(inbox) => (inbox.to_string(), inboxes.broker(&inbox, &*store)?),
-                None => (address.to_string(), connect(&url).await?),
-            };
-            let patterns = topics.iter().map(|topic| topic.parse());
-            declared.push(Destination {
-                name: name.clone(),
-                patterns: patterns.collect::<Result<_, _>>()?,
-                broker: shown,
-                order: Default::default(),
-                on_dead: Default::default(),
-                retry: Default::default(),
-                start: Default::default(),
-                paused: false,
-            });
-            shapes.push(address.shape());
-            brokers.insert(name, broker);
-        }
-        let mut store_options = StoreOptions::declaring(declared);
-        for (configured, shape) in store_options.destinations.iter_mut().zip(shapes) {
-            (configured.shape, configured.catches_up) = (Some(shape), self.catches_up);
+            destination.catch_up.get_or_insert(self.catches_up);
+            let reconciling = std::mem::take(&mut destination.reconciling);
+            let opened = destination.open(&store, &mut inboxes).await;
+            let opened = opened.map_err(|source| InDestination(name.clone(), source))?;
+            for (schedule, window) in reconciling {
+                let reconciler = Arc::new(Scheduled {
+                    destination: name.clone(),
+                    window,
+                    records: opened.records.clone(),
+                    admin: store.admin_port().ok_or("the store cannot be reconciled")?,
+                    inbox: store.inbox_port(),
+                });
+                store_options.reconciling.push(Reconciling {
+                    destination: name.clone(),
+                    schedule,
+                    reconciler,
+                });
+            }
+            store_options.destinations.push(opened.configured);
+            brokers.insert(name, opened.broker);
         }
         // Only the caller's own list replaces the store's inbox.
         store_options.watches_inbox = Some(self.options.watching.is_empty());
-        let watching = inboxes.watching(&self.store_url);
+        let watching = inboxes.watching(&self.store_url, &self.schema);
         self.options.watching.extend(watching);
         let relay = Relay::new(store, brokers, self.options).with_store_options(store_options);
         Ok(relay.preflight().await?)
     }
 
-    async fn open_store(&self) -> Result<Arc<dyn Store>, Failure> {
+    async fn open_store(&self) -> Result<Arc<dyn Store>, AnyError> {
         let mut failures = 0;
         loop {
             let checked = async {
-                let store = open(self.store_url.clone(), None).await?;
+                let store = store::open(self.store_url.clone(), self.schema.clone()).await?;
                 store.check().await?;
-                Ok::<_, Failure>(store)
+                Ok::<_, AnyError>(store)
             };
             let error = match checked.await {
                 Err(error) if self.waits_for_store => error,
@@ -144,98 +180,56 @@ impl Embedded {
     }
 }
 
-const NO_QUEUE: &str = "this kind of database has no consumer queue";
-
-/// The other databases that destinations deliver to.
-#[derive(Default)]
-struct Inboxes(Vec<Arc<Database>>);
-
-/// It is opened at its first use, so that its outage stops only its destinations.
-struct Database {
-    /// That of its first destination. The URL may have a password.
-    name: String,
-    url: String,
-    schema: Option<String>,
-    store: OnceCell<Arc<dyn Store>>,
-}
-
-impl Database {
-    async fn store(&self) -> Result<&Arc<dyn Store>, Failure> {
-        let open = || open(self.url.clone(), self.schema.clone());
-        self.store.get_or_try_init(open).await
+/// It leaves out the URL, which may have a password.
+impl fmt::Debug for Embedded {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Embedded")
+            .field("schema", &self.schema)
+            .field("destinations", &self.destinations)
+            .finish_non_exhaustive()
     }
 }
 
-impl Inboxes {
-    fn broker(&mut self, inbox: &InboxUrl, store: &dyn Store) -> Result<Arc<dyn Broker>, Failure> {
-        let Some(url) = &inbox.database else {
-            let queue = store.queue_port().ok_or(NO_QUEUE)?;
-            return Ok(Arc::new(InboxBroker::new(inbox, queue)));
-        };
-        let is_same = |known: &&Arc<Database>| known.url == *url && known.schema == inbox.schema;
-        let database = self.0.iter().find(is_same).cloned().unwrap_or_else(|| {
-            let database = Arc::new(Database {
-                name: inbox.to_string(),
-                url: url.clone(),
-                schema: inbox.schema.clone(),
-                store: OnceCell::new(),
-            });
-            self.0.push(database.clone());
-            database
-        });
-        Ok(Arc::new(InboxBroker::connecting(inbox, move || {
-            let database = database.clone();
-            async move { Ok(database.store().await?.queue_port().ok_or(NO_QUEUE)?) }
-        })))
-    }
-
-    /// Returns their inboxes, except that of the store.
-    fn watching(mut self, store_url: &str) -> Vec<Watching> {
-        self.0
-            .retain(|one| one.url != store_url || one.schema.is_some());
-        let watch = |database: Arc<Database>| {
-            Watching::inbox(&database.name.clone(), move || {
-                let database = database.clone();
-                async move {
-                    let failed = |why: &str| format!("open the inbox {}: {why}", database.name);
-                    let store = database.store().await.map_err(|e| failed(&e.to_string()))?;
-                    store.inbox_port().ok_or_else(|| failed(NO_QUEUE))
-                }
-            })
-        };
-        self.0.into_iter().map(watch).collect()
-    }
-}
-
-async fn open(url: String, schema: Option<String>) -> Result<Arc<dyn Store>, Failure> {
-    #[cfg(feature = "sqlx-mysql")]
-    if outbox_mysql::is_url(&url) {
-        return Ok(Arc::new(outbox_mysql::MySqlStore::connect(&url).await?));
-    }
-    #[cfg(feature = "sqlx-postgres")]
-    if !["mysql", "mariadb", "sqlite"]
-        .iter()
-        .any(|other| url.starts_with(other))
-    {
-        let default = outbox_postgres::PostgresOptions::default();
-        let options = outbox_postgres::PostgresOptions {
-            url,
-            schema: schema.unwrap_or(default.schema),
-            ..default
-        };
-        return Ok(Arc::new(
-            outbox_postgres::PostgresStore::connect(options).await?,
-        ));
-    }
-    drop((url, schema));
-    Err(
-        "no enabled feature opens this store. Hint: enable sqlx-postgres or sqlx-mysql. For \
-         SQLite, pass a SqliteStore to Relay::new"
-            .into(),
-    )
-}
-
-/// Why [`Embedded::connect`] failed.
 #[derive(Debug, thiserror::Error)]
-#[error("start the relay: {0}")]
-pub struct EmbedError(#[source] Failure);
+#[error("destination {0:?}: {1}")]
+struct InDestination(String, #[source] AnyError);
+
+/// Why [`Embedded::connect`] failed. Its text has every cause, and a hint.
+pub struct EmbedError(AnyError);
+
+impl EmbedError {
+    /// Returns the cause if it is an `E`, such as [`RelayError`] or
+    /// [`StoreError`](crate::drivers::StoreError).
+    pub fn downcast_ref<E: std::error::Error + 'static>(&self) -> Option<&E> {
+        let first: &(dyn std::error::Error + 'static) = &*self.0;
+        let mut causes = std::iter::successors(Some(first), |cause| cause.source());
+        causes.find_map(|cause| cause.downcast_ref())
+    }
+}
+
+impl fmt::Display for EmbedError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.downcast_ref() {
+            // The relay's own hint names settings of `outbox.toml`.
+            Some(RelayError::Renamed { old, new }) => write!(
+                f,
+                "start the relay: destination {new:?} is new, and {old:?}, which has the same \
+                 topics, has no running relay. Hint: if it was renamed, restore the name {old:?} \
+                 or run `outbox destination rename {old} {new}` to keep its position. Otherwise \
+                 add it with `Embedded::destination_with`, and say where it starts: \
+                 `DestinationConfig::new(…).start(Start::End)` sends only new messages, and \
+                 `Start::Beginning` all that are retained"
+            ),
+            _ => write!(f, "start the relay: {}", describe(&*self.0)),
+        }
+    }
+}
+
+/// A `main` that returns the error prints this.
+impl fmt::Debug for EmbedError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "EmbedError({self})")
+    }
+}
+
+impl std::error::Error for EmbedError {}

@@ -1,7 +1,72 @@
-//! A relay that runs in your process.
+//! A relay in your process, and brokers of your own.
+//!
+//! A relay sends committed messages to brokers. It usually runs beside your service as
+//! `outbox relay`. With this module it runs inside the service, or delivers to a system that
+//! `outbox` does not know:
+//!
+//! | to | use |
+//! |---|---|
+//! | run a relay in your service | [`Embedded`], and [`DestinationConfig`] for a destination's settings |
+//! | deliver to a system of your own | [`Sink`], which has one method |
+//! | send whole batches to it | [`Broker`] |
+//! | run the whole `outbox` command with it | `Cli`, with the feature `cli` |
+//! | test it | [`check_sink`](crate::testing::check_sink) |
+//! | serve SQLite, or many databases | [`Relay`] and [`MultiStoreRelay`] |
+//!
+//! # A broker that takes batches
+//! A [`Broker`] returns an [`Outcome`] for each message of a [`Batch`]. It must keep each key's
+//! order itself: after a message that was not sent, the later ones of its key stay untried.
+//!
+//! ```
+//! use commitsend::relay::*;
+//!
+//! struct Console;
+//!
+//! #[async_trait]
+//! impl Broker for Console {
+//!     fn capabilities(&self) -> Capabilities {
+//!         Capabilities::default()
+//!     }
+//!
+//!     async fn check(&self) -> Result<(), CheckError> {
+//!         Ok(())
+//!     }
+//!
+//!     async fn publish(&self, batch: &Batch) -> Answer {
+//!         let ids: Vec<_> = batch.messages.iter().map(|message| message.id).collect();
+//!         match std::io::Write::write_all(&mut std::io::stdout(), format!("{ids:?}\n").as_bytes()) {
+//!             Ok(()) => Answer {
+//!                 outcomes: vec![Outcome::Sent { duplicate: false }; ids.len()],
+//!                 stopped: None,
+//!             },
+//!             Err(error) => Answer::untried(batch, Stopped::Outage(error.to_string())),
+//!         }
+//!     }
+//! }
+//!
+//! let console = DestinationConfig::broker("console", &["*"], Console);
+//! let relay = Embedded::new("postgres://localhost/shop").destination_with(console);
+//! ```
 
+mod destination;
+mod embedded;
+mod inboxes;
+mod reconcile;
+mod store;
+
+pub use async_trait::async_trait;
+pub use chrono::{DateTime, Utc};
+pub use destination::DestinationConfig;
+pub use embedded::{EmbedError, Embedded};
+pub use outbox_broker_kit::Address;
+#[doc(inline)]
+pub use outbox_broker_kit::sink::{SendError, Sink, SinkBroker};
+#[cfg(feature = "cli")]
+pub use outbox_cli::Cli;
 pub use outbox_core::{
-    Admin, Broker, Destination, InboxAdmin, OnDead, Order, Start, Store, TopicPattern,
+    Admin, Answer, Attempt, Batch, Broker, Capabilities, CheckError, Destination, Failure, Fence,
+    InboxAdmin, OnDead, Order, Outcome, Pending, Position, Response, Schedule, Seq, Start, Stopped,
+    Store, Targets, TopicPattern, Zone,
 };
 pub use outbox_relay::{
     AlertOptions, Backoff, CheckResult, Checks, CommandSink, Configured, Drained, HoldLimit,
@@ -10,4 +75,4 @@ pub use outbox_relay::{
     WebhookFormat, WebhookSink,
 };
 
-pub use crate::embedded::{EmbedError, Embedded};
+type AnyError = Box<dyn std::error::Error + Send + Sync>;

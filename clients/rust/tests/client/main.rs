@@ -11,6 +11,7 @@ mod fake;
 mod manual;
 mod messages;
 mod migrating;
+mod own_broker;
 mod support;
 mod with_diesel;
 mod with_diesel_async;

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use commitsend::relay::{DestinationConfig, Embedded, Start};
 use commitsend::testing::TestOutbox;
 use commitsend::{
     Consumer, DatabaseInbox, Delivery, HandlerError, HandlerTx, Handlers, Message, Outbox, Record,
-    Uuid, record_id,
+    RunGroup, Uuid, record_id,
 };
 use diesel::Connection;
 use sqlx::PgPool;
@@ -72,7 +73,7 @@ fn handlers() -> Handlers<Tx> {
 
 async fn open(database: &Database) -> Outcome<PgPool> {
     let pool = PgPool::connect(&database.url).await?;
-    commitsend::migrate_at_least(pool.acquire().await?, 30).await?;
+    commitsend::migrate(pool.acquire().await?).await?;
     let invoice = sqlx::query("create table invoice (id bigint primary key check (id = 42))");
     invoice.execute(&pool).await?;
     Ok(pool)
@@ -173,20 +174,37 @@ async fn one_process_runs_relay_and_handlers_without_a_broker() -> Outcome {
     place_order(&mut tx, 42).await?;
     tx.commit().await?;
 
-    let shutdown = commitsend::shutdown_signal()?;
-    let relay = commitsend::relay::Embedded::new(database_url)
-        .destination("default", &["orders"], "inbox:billing")
-        .connect();
-    let relay = tokio::spawn(relay.await?.run(shutdown.clone()));
-    let consumer = Consumer::without_broker(DatabaseInbox::new(pool))
+    let relay = Embedded::new(database_url).destination("default", &["orders"], "inbox:billing");
+    let billing = Consumer::without_broker(DatabaseInbox::new(pool))
         .name("billing")
         .handlers("orders", handlers());
-    let consumer = tokio::spawn(consumer.run(shutdown.clone()));
+    let service = RunGroup::new().with(relay.connect().await?).with(billing);
+    let shutdown = commitsend::shutdown_signal()?;
+    let service = tokio::spawn(service.run(shutdown.clone()));
 
     invoiced(&database).await?;
     shutdown.cancel();
-    consumer.await??;
-    Ok(relay.await??)
+    Ok(service.await??)
+}
+
+#[tokio::test]
+async fn second_service_follows_the_hint_and_starts_at_the_end() -> Outcome {
+    let database = Database::empty()?;
+    let mut tx = open(&database).await?.begin().await?;
+    place_order(&mut tx, 42).await?;
+    tx.commit().await?;
+    let relay = || Embedded::new(&database.url);
+    let plain = |name| relay().destination(name, &["orders"], &format!("inbox:{name}"));
+    drop(plain("billing").connect().await?);
+    crate::support::assert_fails(plain("mail").connect().await, ".start(Start::End)");
+
+    let mail = DestinationConfig::new("mail", &["orders"], "inbox:mail")
+        .start(Start::End)
+        .reconcile("@hourly".parse()?, Duration::from_hours(24));
+    let relay = relay().destination_with(mail).connect().await?;
+    relay.run_once(None, Default::default()).await?;
+    assert_eq!(database.count("outbox.inbox_deferred")?, 0);
+    Ok(())
 }
 
 async fn invoiced(database: &Database) -> Outcome {

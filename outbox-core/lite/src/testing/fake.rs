@@ -14,12 +14,28 @@ use crate::{
 ///
 /// It ignores the transaction that a call passes, so it keeps a message that your code rolls back.
 /// It discards only what a failed handler enqueued.
+///
+/// ```
+/// # use commitsend_lite::{Message, Outbox, OutboxError, testing::FakeOutbox};
+/// # commitsend_lite::blocking::wait(async {
+/// let mut fake = FakeOutbox::start();
+/// let event = Message::event("orders", "order.placed", &42)?;
+/// Outbox::default().enqueue(fake.tx(), event).await?;
+/// assert_eq!(fake.enqueued()[0].event_type(), "order.placed");
+/// # Ok::<(), OutboxError>(()) }).unwrap();
+/// ```
 #[must_use = "the fake ends when it is dropped"]
 pub struct FakeOutbox<Tx = NoDatabase> {
     fake: Fake,
     /// `None` while a handler runs.
     tx: Option<Tx>,
     queue: Queue<Tx>,
+}
+
+impl<Tx> std::fmt::Debug for FakeOutbox<Tx> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("FakeOutbox").finish_non_exhaustive()
+    }
 }
 
 /// The transaction of a test without a database.

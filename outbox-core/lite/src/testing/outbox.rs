@@ -12,6 +12,17 @@ use crate::{Database, Driver, Handlers, Message, OutboxError, WithoutTransaction
 
 /// Delivers the messages that are enqueued after its start to your handlers. Its login must own
 /// the schema. It sees what other connections commit, so give parallel tests separate databases.
+///
+/// ```
+/// # use commitsend_lite::{Driver, Handlers, Message, Outbox, OutboxError, testing::TestOutbox};
+/// # async fn test<Tx: Driver + 'static>(tx: Tx, handlers: Handlers<Tx>) -> Result<(), OutboxError> {
+/// let mut test = TestOutbox::within(tx).await?;
+/// test.subscribe("orders", handlers);
+/// let event = Message::event("orders", "order.placed", &42)?;
+/// Outbox::default().enqueue(test.tx(), event).await?;
+/// assert_eq!(test.drain().await?, 1);
+/// # Ok(()) }
+/// ```
 pub struct TestOutbox<Tx> {
     place: Place<Tx>,
     schema: String,
@@ -20,6 +31,12 @@ pub struct TestOutbox<Tx> {
     start: i64,
     seen: HashSet<i64>,
     last_seen: i64,
+}
+
+impl<Tx> std::fmt::Debug for TestOutbox<Tx> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("TestOutbox").finish_non_exhaustive()
+    }
 }
 
 enum Place<Tx> {
