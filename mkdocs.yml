@@ -54,6 +54,7 @@ nav:
       - guides/idempotency.md
       - guides/celery.md
       - guides/prepared.md
+      - guides/own-broker.md
   - Operations:
       - operations/README.md
       - operations/dashboard.md

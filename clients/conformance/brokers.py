@@ -147,9 +147,9 @@ class Kafka:
 
 
 class RabbitMq:
-    def __init__(self):
+    def __init__(self, name=None):
         self.url = variable("OUTBOX_TEST_RABBITMQ_URL")
-        self.source = unique("queue")
+        self.source = name or unique("queue")
         parameters = pika.URLParameters(self.url)
         parameters.heartbeat = 0
         parameters.socket_timeout = parameters.stack_timeout = TIMEOUT_SECONDS

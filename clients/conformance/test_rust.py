@@ -100,6 +100,19 @@ def test_a_feature_pulls_in_no_other_driver_or_broker(features, wanted, unwanted
     assert not names & unwanted
 
 
+def test_rustdoc_builds_as_on_the_registry_s_site_and_labels_features():
+    flags = "--cfg docsrs --deny warnings"
+    target = ROOT / "target/docsrs"
+    doc = ["cargo", "doc", "--locked", "--package=commitsend", "--all-features", "--no-deps"]
+    variables = {"RUSTC_BOOTSTRAP": "commitsend", "RUSTDOCFLAGS": flags, "OPENSSL_NO_VENDOR": "1"}
+    run(*doc, f"--target-dir={target}", cwd=ROOT, **variables, **DOWNLOADS)
+    front = (target / "doc/commitsend/index.html").read_text()
+    listed = set(re.findall(r'<dt><a class="\w+" href="[^"]*" title="\w+ commitsend::(\w+)"', front))
+    assert {"Outbox", "Consumer", "RunGroup", "relay"} <= listed
+    assert not {"Stretch", "Reply", "Error", "diesel", "sqlx_postgres"} & listed
+    assert "Available on crate feature `consumer` only" in front
+
+
 def test_kafka_feature_alone_has_the_protocol_features_that_it_needs():
     """A build of the workspace cannot show this, because other crates enable them too."""
     tree = ["cargo", "tree", "--frozen", "--package=commitsend", "--edges=no-dev", "--prefix=none"]

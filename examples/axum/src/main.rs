@@ -39,7 +39,7 @@ async fn main() -> Result<()> {
 async fn migrate(pool: &PgPool) -> Result<()> {
     let migrator = Migrator::new(Path::new("migrations")).await?;
     migrator.run(pool).await?;
-    commitsend::migrate_at_least(pool.acquire().await?, 30).await?;
+    commitsend::migrate(pool.acquire().await?).await?;
     Ok(())
 }
 
