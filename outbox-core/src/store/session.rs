@@ -81,7 +81,7 @@ pub struct Opened {
     pub destination: Destination,
     /// A printable identifier of this history of seqs. No two stores share one, even if one is a
     /// copy of the other, unless the store cannot detect the copy. It changes when the store is
-    /// adopted or has [diverged](Store::diverged).
+    /// adopted or has [diverged](crate::Store::diverged).
     pub incarnation: String,
     /// The destination's identity at brokers. It survives a rename, and is never reused, even after
     /// the destination is removed.

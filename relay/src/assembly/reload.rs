@@ -22,7 +22,7 @@ impl Reloader {
     /// [`BrokerSet::replace`](crate::BrokerSet::replace) does.
     ///
     /// # Errors
-    /// As [`declare`]. The relay then continues with the destinations that it had.
+    /// As [`declare`](crate::declare). The relay then continues with the destinations that it had.
     pub async fn reload(
         &self,
         destinations: &[Configured],

@@ -58,8 +58,8 @@ pub fn now(asked: &args::Reconcile, settings: &Settings) -> Result<args::Reconci
             ..arguments(of, name)
         }),
         [] => refused(
-            "none is configured for this destination. Hint: select the ledgers with flags, such \
-             as --since 24h --inbox URL"
+            "none is configured for this destination. Hint: omit --scheduled, or select the \
+             ledgers with flags, such as --since 24h --inbox URL"
                 .to_owned(),
         ),
         many if asked.destination.is_none() => {

@@ -119,9 +119,6 @@ impl Embedded {
         let store = self.open_store().await?;
         let (mut inboxes, mut brokers) = (Inboxes::default(), BTreeMap::new());
         let mut store_options = StoreOptions::declaring([]);
-        // That flag reads the schedule from `outbox.toml`.
-        store_options.adapt_text =
-            Arc::new(|text| text.replace("reconcile --scheduled", "reconcile"));
         for mut destination in self.destinations {
             let name = destination.name.clone();
             if brokers.contains_key(&name) {

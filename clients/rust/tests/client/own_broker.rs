@@ -180,9 +180,7 @@ async fn scheduled_reconciliation_alerts_on_what_the_sink_has_lost() -> Tested {
     relay.run_once(None, CancellationToken::new()).await?;
     let alerts = Vec::from_iter(std::iter::from_fn(|| alerts.try_recv().ok()));
     assert!(
-        alerts
-            .iter()
-            .any(|text| text.contains("2 are missing") && !text.contains("--scheduled")),
+        alerts.iter().any(|text| text.contains("2 are missing")),
         "{alerts:?}"
     );
     Ok(())

@@ -3,6 +3,8 @@
 //! Each send takes 5 ms, and 100 run at once. `DATABASE_URL` names an empty database. It prints the
 //! rate of each run, and the ratio of the medians.
 
+#![allow(clippy::print_stdout)]
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
