@@ -17,12 +17,13 @@ import pika
 from confluent_kafka import (
     OFFSET_END,
     Consumer,
+    ConsumerGroupState,
     KafkaError,
     KafkaException,
     Producer,
     TopicPartition,
 )
-from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka.admin import AdminClient, NewPartitions, NewTopic
 
 from database import Database, MySql
 from support import TIMEOUT_SECONDS, outbox, unique, until, variable
@@ -70,8 +71,39 @@ class Kafka:
         config = {"max.message.bytes": str(self.MAX_BYTES)}
         topic = NewTopic(self.source, self.PARTITIONS, 1, config=config)
         self.admin.create_topics([topic])[self.source].result()
+        self.connect()
+
+    def connect(self):
         settings = {"enable.idempotence": True, "message.max.bytes": self.MAX_BYTES}
-        self.producer = Producer(self.config | settings)
+        self.producer = Producer(self.config | settings | {"allow.auto.create.topics": False})
+
+    def partition_count(self) -> int:
+        """Is 0 for a missing topic, which a request by name might create."""
+        topic = self.admin.list_topics(timeout=TIMEOUT_SECONDS).topics.get(self.source)
+        return len(topic.partitions) if topic else 0
+
+    def add_partitions(self, count: int) -> range:
+        """Returns their numbers."""
+        before = self.partition_count()
+        total = before + count
+        self.admin.create_partitions([NewPartitions(self.source, total)])[self.source].result()
+        until(lambda: self.partition_count() == total, "the partitions exist")
+        self.connect()
+        return range(before, total)
+
+    def delete(self):
+        self.close()
+        until(lambda: not self.partition_count(), "the topic is gone")
+
+    def assignments(self, group: str) -> dict[str, set[int]]:
+        """The partitions of each member, by its id. Is empty during a rebalance."""
+        described = self.admin.describe_consumer_groups([group])[group].result()
+        if described.state != ConsumerGroupState.STABLE:
+            return {}
+        return {
+            member.member_id: {one.partition for one in member.assignment.topic_partitions}
+            for member in described.members
+        }
 
     def partition(self, key: str) -> int:
         """Where librdkafka's default partitioner puts a key."""
@@ -83,7 +115,8 @@ class Kafka:
         for deleted in self.admin.delete_records(ends).values():
             deleted.result()
 
-    def publish(self, records):
+    def publish(self, records, partition=-1):
+        """By default, the key chooses the partition."""
         errors = []
         for one in records:
             headers = {f"ce_{name}": value for name, value in one.attributes(self.source).items()}
@@ -93,6 +126,7 @@ class Kafka:
                 key=one.key,
                 value=one.payload,
                 headers=headers,
+                partition=partition,
                 on_delivery=lambda error, _: errors.append(error),
             )
         assert self.producer.flush(TIMEOUT_SECONDS) == 0
@@ -143,7 +177,11 @@ class Kafka:
         until(is_deleted, f"the group {group} has no members")
 
     def close(self):
-        self.admin.delete_topics([self.source])[self.source].result()
+        try:
+            self.admin.delete_topics([self.source])[self.source].result()
+        except KafkaException as error:
+            if error.args[0].code() != KafkaError.UNKNOWN_TOPIC_OR_PART:
+                raise
 
 
 class RabbitMq:

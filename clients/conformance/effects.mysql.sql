@@ -26,6 +26,8 @@ begin
     end if;
     if tombstone and its_key = 'poison' then
         return 'permanent';
+    elseif tombstone and its_key = 'follow-up' then
+        set body = '{"result": "follow-up"}';
     end if;
     insert into effect (id, topic, `key`, payload, n, attempt, tombstone, header_x)
     values (id, topic, its_key, payload, json_value(body, '$.n'), attempt, tombstone, header_x);

@@ -33,6 +33,8 @@ begin
     end if;
     if tombstone and key = 'poison' then
         return 'permanent';
+    elsif tombstone and key = 'follow-up' then
+        body := '{"result": "follow-up"}';
     end if;
     insert into effect (id, topic, key, payload, n, attempt, tombstone, header_x)
     values (id, topic, key, payload, (body ->> 'n')::integer, attempt, tombstone, header_x);

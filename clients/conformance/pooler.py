@@ -1,4 +1,4 @@
-"""PgBouncer in transaction mode, in front of the tests' PostgreSQL."""
+"""PgBouncer in front of the tests' PostgreSQL."""
 
 import os
 import shutil
@@ -11,7 +11,7 @@ from support import Process, variable
 
 
 class PgBouncer:
-    def __init__(self, login):
+    def __init__(self, login, mode="transaction"):
         server = urlsplit(variable("OUTBOX_TEST_POSTGRES_URL"))
         self.directory = Path(tempfile.mkdtemp())
         self.directory.chmod(0o755)
@@ -24,7 +24,7 @@ class PgBouncer:
         (self.directory / "pgbouncer.ini").write_text(
             f"[databases]\n* = host={server.hostname} port={server.port}\n"
             f"[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {self.port}\n"
-            "unix_socket_dir =\nauth_type = plain\nauth_file = users\npool_mode = transaction\n"
+            f"unix_socket_dir =\nauth_type = plain\nauth_file = users\npool_mode = {mode}\n"
             # A client then rarely meets the same server connection twice.
             "server_round_robin = 1\n"
             # The JDBC driver needs this of every PgBouncer.
