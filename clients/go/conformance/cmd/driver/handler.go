@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"strconv"
 	"strings"
@@ -16,7 +17,10 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"commitsend"
 	"commitsend/consumer"
+	"commitsend/mysqloutbox"
+	"commitsend/pgxoutbox"
 )
 
 var errRequested = errors.New("the scenario asked for a failure")
@@ -25,11 +29,13 @@ var errRequested = errors.New("the scenario asked for a failure")
 type transaction struct {
 	apply       func(ctx context.Context, args ...any) (result string, err error)
 	exec        func(ctx context.Context, statement string, args ...any) error
+	enqueue     func(ctx context.Context, m commitsend.Message) error
 	placeholder string
 }
 
 // pgxSession and sqlSession are a transaction or a pool.
 type pgxSession interface {
+	pgxoutbox.Querier
 	QueryRow(context.Context, string, ...any) pgx.Row
 	Exec(context.Context, string, ...any) (pgconn.CommandTag, error)
 }
@@ -48,6 +54,14 @@ func onPostgres[Session pgxSession](tx Session) transaction {
 		},
 		exec: func(ctx context.Context, statement string, args ...any) error {
 			_, err := tx.Exec(ctx, statement, args...)
+			return err
+		},
+		enqueue: func(ctx context.Context, m commitsend.Message) (err error) {
+			if open, ok := any(tx).(pgx.Tx); ok {
+				_, err = pgxoutbox.Enqueue(ctx, open, m)
+			} else {
+				_, err = pgxoutbox.EnqueueWithoutTx(ctx, tx, []commitsend.Message{m})
+			}
 			return err
 		},
 		placeholder: "$1::int",
@@ -69,6 +83,15 @@ func onMySQL[Session sqlSession](tx Session) transaction {
 		},
 		exec: func(ctx context.Context, statement string, args ...any) error {
 			_, err := tx.ExecContext(ctx, statement, args...)
+			return err
+		},
+		enqueue: func(ctx context.Context, m commitsend.Message) (err error) {
+			switch session := any(tx).(type) {
+			case *sql.Tx:
+				_, err = mysqloutbox.Enqueue(ctx, session, m)
+			case *sql.DB:
+				_, err = mysqloutbox.EnqueueWithoutTx(ctx, session, []commitsend.Message{m})
+			}
 			return err
 		},
 		placeholder: "?",
@@ -162,6 +185,11 @@ func apply(ctx context.Context, tx transaction, m consumer.Message) error {
 		if action == "sql-fail" {
 			return errRequested
 		}
+	case "follow-up":
+		return tx.enqueue(ctx, commitsend.Message{
+			Topic: "follow-up", Key: "follow-up", Payload: map[string]bool{"follows": true},
+			Headers: maps.Clone(m.Headers),
+		})
 	case "crash":
 		if err := syscall.Kill(os.Getpid(), syscall.SIGKILL); err != nil {
 			return err

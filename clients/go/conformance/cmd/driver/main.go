@@ -212,8 +212,14 @@ func newSource(url, name string) (*consumer.Source, error) {
 	if strings.HasPrefix(url, "amqp") {
 		return rabbitmq.NewSource(url, name)
 	}
-	return kafka.NewSource(url, []string{name},
-		kgo.SessionTimeout(6*time.Second), kgo.HeartbeatInterval(500*time.Millisecond))
+	opts := []kgo.Opt{kgo.SessionTimeout(6 * time.Second), kgo.HeartbeatInterval(500 * time.Millisecond)}
+	if os.Getenv("START") == "now" {
+		opts = append(opts, kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd()))
+	}
+	if os.Getenv("BALANCER") == "range" {
+		opts = append(opts, kgo.Balancers(kgo.RangeBalancer()))
+	}
+	return kafka.NewSource(url, strings.Split(name, ","), opts...)
 }
 
 func printHealth(health *consumer.Health) {
