@@ -8,32 +8,64 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
+// onAssigned follows every rebalance, and shows which of the revoked partitions are lost.
 func (s *session) onAssigned(_ context.Context, _ *kgo.Client, assigned map[string][]int32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.joined = true
 	for topic, numbers := range assigned {
 		for _, number := range numbers {
-			s.partition(partitionID{topic, number})
+			p := s.partition(partitionID{topic, number})
+			p.returned, p.suspended = p.suspended, false
+		}
+	}
+	s.dropSuspended()
+}
+
+// onRevoked cancels nothing, because an eager strategy revokes every partition and then returns
+// most. Nor does it wait for running transactions. The next owner starts at their messages, and its
+// claim waits for them.
+func (s *session) onRevoked(ctx context.Context, client *kgo.Client, revoked map[string][]int32) {
+	if len(revoked) > 0 {
+		s.commit(ctx, client)
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.suspend(revoked)
+	}
+}
+
+func (s *session) onLost(_ context.Context, _ *kgo.Client, lost map[string][]int32) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.suspend(lost)
+	s.dropSuspended()
+}
+
+func (s *session) suspend(partitions map[string][]int32) {
+	for topic, numbers := range partitions {
+		for _, number := range numbers {
+			if p := s.partitions[partitionID{topic, number}]; p != nil {
+				p.suspended = true
+			}
 		}
 	}
 }
 
-// onOffsets notes the group's committed offsets, and leaves them unchanged.
-func (s *session) onOffsets(
-	_ context.Context, offsets map[string]map[int32]kgo.Offset,
-) (map[string]map[int32]kgo.Offset, error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for topic, numbers := range offsets {
-		for number, offset := range numbers {
-			p, at := s.partitions[partitionID{topic, number}], offset.EpochOffset().Offset
-			if p != nil && p.next.Offset == unknown && at >= 0 {
-				p.startAt(at)
-			}
+func (s *session) dropSuspended() {
+	for id, p := range s.partitions {
+		if !p.suspended {
+			continue
 		}
+		// The client would keep a pause for the partition's next assignment.
+		s.resume(id, p)
+		// No other process can get a deleted topic's records, so those in memory still run.
+		if !p.deleted {
+			p.revoke()
+			s.active.add(-p.unfinished.Len(), -p.bytes)
+		}
+		s.offerRoom()
+		delete(s.partitions, id)
 	}
-	return offsets, nil
 }
 
 // commit stores the positions that have moved. A failed commit is repeated by the next call.
@@ -42,7 +74,7 @@ func (s *session) commit(ctx context.Context, client *kgo.Client) {
 	moved := map[partitionID]*partition{}
 	s.mu.Lock()
 	for id, p := range s.partitions {
-		if position := p.committable(); position != p.committed {
+		if position := p.committable(); position != p.committed && !p.suspended && !p.retired {
 			if offsets[id.topic] == nil {
 				offsets[id.topic] = map[int32]kgo.EpochOffset{}
 			}
@@ -53,11 +85,26 @@ func (s *session) commit(ctx context.Context, client *kgo.Client) {
 	if len(moved) == 0 {
 		return
 	}
+	if err := commitOffsets(ctx, client, offsets); err != nil {
+		// watchTopics reports a topic's trouble.
+		if ctx.Err() == nil && !isTopicError(err) {
+			s.Logger.Warn("cannot commit Kafka offsets", "error", err)
+		}
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for id, p := range moved {
+		p.committed = offsets[id.topic][id.number]
+	}
+}
 
-	limited, cancel := context.WithTimeout(ctx, requestTimeout)
+func commitOffsets(
+	ctx context.Context, client *kgo.Client, offsets map[string]map[int32]kgo.EpochOffset,
+) (failure error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	var failure error
-	client.CommitOffsetsSync(limited, offsets, func(
+	client.CommitOffsetsSync(ctx, offsets, func(
 		_ *kgo.Client, _ *kmsg.OffsetCommitRequest, response *kmsg.OffsetCommitResponse, err error,
 	) {
 		if failure = err; err != nil {
@@ -71,42 +118,5 @@ func (s *session) commit(ctx context.Context, client *kgo.Client) {
 			}
 		}
 	})
-	if failure != nil {
-		if ctx.Err() == nil {
-			s.Logger.Warn("cannot commit Kafka offsets", "error", failure)
-		}
-		return
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for id, p := range moved {
-		p.committed = offsets[id.topic][id.number]
-	}
-}
-
-// onRevoked does not wait for running transactions. The next owner starts at their messages, and
-// its claim waits for them.
-func (s *session) onRevoked(ctx context.Context, client *kgo.Client, revoked map[string][]int32) {
-	if len(revoked) > 0 {
-		s.commit(ctx, client)
-		s.onLost(ctx, client, revoked)
-	}
-}
-
-func (s *session) onLost(_ context.Context, _ *kgo.Client, lost map[string][]int32) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for topic, numbers := range lost {
-		for _, number := range numbers {
-			id := partitionID{topic, number}
-			if p := s.partitions[id]; p != nil {
-				p.revoke()
-				// The client would keep a pause for the partition's next assignment.
-				s.resume(id, p)
-				s.active.add(-p.unfinished.Len(), -p.bytes)
-				s.offerRoom()
-				delete(s.partitions, id)
-			}
-		}
-	}
+	return failure
 }

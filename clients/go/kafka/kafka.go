@@ -30,7 +30,9 @@ var urlOptions = []string{
 // does not connect. With the URL inbox:, the consumer reads only its queue in the database.
 //
 // opts configure the franz-go client and override the URL. The source sets the group, the topics,
-// the isolation level, offset commits and the rebalance callbacks itself.
+// the isolation level, offset commits and the rebalance callbacks itself. A start at the end of the
+// topics applies when the group first reads a topic. A partition that is added later is read from
+// its beginning.
 func NewSource(url string, topics []string, opts ...kgo.Opt) (*consumer.Source, error) {
 	if inbox := source.Inbox(url); inbox != nil {
 		return source.Label(inbox, "inbox", topics...), nil
@@ -46,12 +48,11 @@ func NewSource(url string, topics []string, opts ...kgo.Opt) (*consumer.Source, 
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		// A newly assigned partition is fetched only after the current request returns.
 		kgo.FetchMaxWait(500 * time.Millisecond),
-		// This bounds the time to discover a new topic or partition.
-		kgo.MetadataMaxAge(30 * time.Second),
 	}
+	topics = slices.Clone(topics)
 	all := slices.Concat(defaults, connection, opts, []kgo.Opt{kgo.ConsumeTopics(topics...)})
 	from := source.New(func(settings source.Settings) (source.Session, error) {
-		return open(settings, all)
+		return open(settings, topics, all)
 	})
 	return source.Label(from, "kafka", topics...), nil
 }

@@ -24,6 +24,11 @@ type partition struct {
 	committed kgo.EpochOffset
 	// end is the partition's last stable offset at the last fetch.
 	end int64
+	// suspended means that a rebalance has revoked it, and may return it. returned means that the
+	// last one has.
+	suspended, returned bool
+	// retired means that its topic can no longer be read, and deleted that no process can read it.
+	retired, deleted bool
 }
 
 func newPartition() *partition {

@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -9,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"commitsend/internal/compat"
@@ -18,6 +20,10 @@ import (
 const (
 	commitInterval = 200 * time.Millisecond
 	requestTimeout = 5 * time.Second
+	// metadataMaxAge bounds the time to discover a new partition. franz-go rejects it beside a longer
+	// kgo.MetadataMinAge, which then gets slowMetadataMaxAge.
+	metadataMaxAge     = 10 * time.Second
+	slowMetadataMaxAge = 30 * time.Second
 )
 
 type partitionID struct {
@@ -29,6 +35,9 @@ type session struct {
 	source.Settings
 	client     *kgo.Client
 	pauser     pauser
+	subscriber subscriber
+	// names are the configured topics or patterns.
+	names      []string
 	disconnect context.CancelFunc
 	// roomy is signalled when fetching may continue.
 	roomy chan struct{}
@@ -37,7 +46,11 @@ type session struct {
 
 	mu         sync.Mutex
 	partitions map[partitionID]*partition
-	joined     bool
+	topics     map[string]*topic
+	// listedAll means that topics has every topic that existed at the session's start.
+	listedAll bool
+	startsNow bool
+	joined    bool
 	// active and paused are the sums of the unfinished records in those partitions.
 	active, paused load
 	// finished counts the active partitions' records that have finished since sampledAt.
@@ -45,10 +58,10 @@ type session struct {
 	sampledAt time.Time
 }
 
-func open(settings source.Settings, opts []kgo.Opt) (source.Session, error) {
+func open(settings source.Settings, topics []string, opts []kgo.Opt) (source.Session, error) {
 	connected, disconnect := context.WithCancel(context.Background())
 	s := &session{
-		Settings: settings, disconnect: disconnect, roomy: make(chan struct{}, 1),
+		Settings: settings, names: topics, disconnect: disconnect, roomy: make(chan struct{}, 1),
 		partitions: map[partitionID]*partition{},
 	}
 	required := []kgo.Opt{
@@ -65,33 +78,33 @@ func open(settings source.Settings, opts []kgo.Opt) (source.Session, error) {
 		kgo.OnPartitionsLost(s.onLost),
 	}
 	defaults := []kgo.Opt{kgo.WithLogger(logger{settings.Logger}), kgo.AdjustFetchOffsetsFn(s.onOffsets)}
+	// The client may call back before NewClient returns.
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	var err error
-	if s.client, err = kgo.NewClient(slices.Concat(defaults, opts, required)...); err != nil {
+	for _, age := range []time.Duration{metadataMaxAge, slowMetadataMaxAge} {
+		all := slices.Concat([]kgo.Opt{kgo.MetadataMaxAge(age)}, defaults, opts, required)
+		if s.client, err = kgo.NewClient(all...); err == nil {
+			break
+		}
+	}
+	if err != nil {
 		disconnect()
 		return nil, fmt.Errorf("commitsend: invalid Kafka client options: %w", err)
 	}
-	s.pauser = s.client
+	start := startOf(s.client)
+	s.pauser, s.subscriber, s.startsNow = s.client, s.client, start == "now"
 	if settings.StartsAt != nil {
-		settings.StartsAt(startOf(s.client))
+		settings.StartsAt(start)
 	}
 	return s, nil
-}
-
-// startOf returns where a group without offsets starts, or "" if that is neither end of the topic.
-func startOf(client *kgo.Client) string {
-	switch client.OptValue(kgo.ConsumeStartOffset) {
-	case kgo.NewOffset().AtStart():
-		return "beginning"
-	case kgo.NewOffset().AtEnd():
-		return "now"
-	}
-	return ""
 }
 
 func (s *session) Fetch(ctx context.Context) {
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
 	compat.Go(&tasks, func() { s.watch(ctx) })
+	compat.Go(&tasks, func() { s.watchTopics(ctx) })
 	compat.Go(&tasks, func() {
 		for source.Sleep(ctx, commitInterval) {
 			s.commit(ctx, s.client)
@@ -111,18 +124,32 @@ func (s *session) Fetch(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		fetches.EachError(func(topic string, number int32, err error) {
-			s.Logger.Warn("cannot fetch from Kafka", "topic", topic, "partition", number, "error", err)
-		})
-		if !fetches.Empty() {
+		switch failed := s.reportErrors(fetches); {
+		case !fetches.Empty():
 			failures = 0
 			s.Connected(true)
-		} else if fetches.Err() != nil {
+		case failed:
 			failures++
 			s.Connected(false)
 			source.Sleep(ctx, source.OutageBackoff(failures))
+		case fetches.Err() != nil:
+			source.Sleep(ctx, source.OutageBackoff(1))
 		}
 	}
+}
+
+// reportErrors returns whether a poll has failed for another reason than one topic's trouble, which
+// must not delay the other topics.
+func (s *session) reportErrors(fetches kgo.Fetches) (failed bool) {
+	fetches.EachError(func(topic string, number int32, err error) {
+		if topic != "" && errors.Is(err, kerr.TopicAuthorizationFailed) {
+			s.deny(topic, err, time.Now())
+		} else if topic == "" || !isTopicError(err) {
+			failed = true
+			s.Logger.Warn("cannot fetch from Kafka", "topic", topic, "partition", number, "error", err)
+		}
+	})
+	return failed
 }
 
 // receive submits a poll's records together, so that a batch handler finds them all.
@@ -202,6 +229,7 @@ func (s *session) Close(ctx context.Context) {
 	}
 	s.disconnect()
 	s.client.Close()
+	s.onLost(ctx, s.client, nil)
 }
 
 // logger forwards franz-go's warnings. It reports an unreachable broker in no other way.

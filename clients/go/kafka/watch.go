@@ -97,16 +97,28 @@ func (s *session) listOffsets(
 	for name, listed := range topics {
 		request.Topics = append(request.Topics, kmsg.ListOffsetsRequestTopic{Topic: name, Partitions: listed})
 	}
-	response, err := request.RequestWith(ctx, s.client)
-	if err != nil {
-		return nil, err
-	}
 	offsets := map[partitionID]int64{}
-	for _, topic := range response.Topics {
-		for _, result := range topic.Partitions {
-			offsets[partitionID{topic.Topic, result.Partition}] = result.Offset
-			err = errors.Join(err, kerr.ErrorForCode(result.ErrorCode))
+	var failure error
+	// watchTopics reports a topic's trouble.
+	fail := func(err error) {
+		if !isTopicError(err) {
+			failure = errors.Join(failure, err)
 		}
 	}
-	return offsets, err
+	for _, shard := range s.client.RequestSharded(ctx, request) {
+		if shard.Err != nil {
+			fail(shard.Err)
+			continue
+		}
+		for _, topic := range shard.Resp.(*kmsg.ListOffsetsResponse).Topics {
+			for _, result := range topic.Partitions {
+				if err := kerr.ErrorForCode(result.ErrorCode); err != nil {
+					fail(err)
+				} else {
+					offsets[partitionID{topic.Topic, result.Partition}] = result.Offset
+				}
+			}
+		}
+	}
+	return offsets, failure
 }

@@ -12,8 +12,11 @@ import (
 	"github.com/google/uuid"
 )
 
-// Message has the fields of consumer.Message, which documents them.
-type Message struct {
+// Message is a received message.
+type Message Fields
+
+// Fields are those of consumer.Message, which documents them.
+type Fields = struct {
 	ID          uuid.UUID
 	Topic       string
 	Key         []byte
@@ -37,6 +40,9 @@ type Delivery struct {
 	Timestamp  time.Time
 	// NearLimit means that the broker may drop the message if it has to deliver it again.
 	NearLimit bool
+	// StartBy, unless it is zero, is when a message that has not started must leave the broker for
+	// the queue in the database.
+	StartBy time.Time
 	// Owned ends when the session loses the partition or channel. The broker then delivers the
 	// message again.
 	Owned context.Context
@@ -63,6 +69,9 @@ type Settings struct {
 	// Connected reports true when a fetch has returned or there is nothing to read, and false when
 	// the broker is unavailable.
 	Connected func(bool)
+	// Missing reports whether a topic that the consumer should read is missing or forbidden. It may
+	// be nil.
+	Missing func(bool)
 	// Lost reports offsets that the broker deleted unread.
 	Lost func(offsets int64)
 	// StartsAt reports where a new consumer starts: "beginning" or "now". It may be nil.
