@@ -34,7 +34,8 @@ type Message struct {
 	// Key orders the messages that share it. It is a string, an integer, a []byte, or a type such
 	// as a UUID that implements encoding.TextMarshaler or driver.Valuer. Nil means no order.
 	Key any
-	// Headers are published with the message.
+	// Headers are published with the message. With a handler's context, they lose the control
+	// headers that are copied from its message and do not fit this one, such as ce_type.
 	Headers map[string]string
 	// ContentType replaces the media type that the payload implies.
 	ContentType string
@@ -51,6 +52,9 @@ type Message struct {
 	ExpiresAt time.Time
 	// Tombstone publishes a Kafka record with a null value. It requires a Key and no Payload.
 	Tombstone bool
+	// ExplicitType keeps the header ce_type even if it equals that of the message that is being
+	// handled. [Message.WithType] sets it.
+	ExplicitType bool
 }
 
 // WithType returns a copy with an event type, such as "order.placed", in its header ce_type.
@@ -59,7 +63,7 @@ func (m Message) WithType(eventType string) Message {
 	headers := make(map[string]string, len(m.Headers)+1)
 	maps.Copy(headers, m.Headers)
 	headers[source.TypeHeader] = eventType
-	m.Headers = headers
+	m.Headers, m.ExplicitType = headers, true
 	return m
 }
 

@@ -67,6 +67,7 @@ func (s *state) attemptInTransaction(jobs []*job, recorded bool) bool {
 	if len(claimed) > 0 {
 		messages, end := messagesOf(claimed), s.activity.start(claimed)
 		err = s.call("handler", func(ctx context.Context) error {
+			ctx = store.WithHandled(ctx, messages...)
 			tx := s.handlerTx(ctx, claim.Native())
 			return s.handler(store.WithTx(ctx, tx), tx, messages)
 		})

@@ -82,7 +82,8 @@ type Config struct {
 	// needs one more. The default is 8, or less if Workers or the pool's size is small. [Run] and
 	// [RunBatch] ignore it.
 	Connections int
-	// OnUnknownType is [RetryUnknown], the default, or [DeadLetterUnknown].
+	// OnUnknownType is [RetryUnknown], the default, or [DeadLetterUnknown]. If it is not set, the
+	// consumer warns once about each unknown type.
 	OnUnknownType OnUnknownType
 	// Isolation is the level of handlers' transactions: sql.LevelReadCommitted, the default,
 	// sql.LevelRepeatableRead or sql.LevelSerializable. If it is set, a serialization failure or a
@@ -90,7 +91,8 @@ type Config struct {
 	Isolation sql.IsolationLevel
 	// Listen is where a consumer without a broker receives the relay's notifications on PostgreSQL,
 	// on one connection outside the pool. The default is its own inbox. Behind a pooler, pass an
-	// inbox that connects directly to the same database. With [NoListen], the consumer polls.
+	// inbox that connects to the same database directly, or through a pooler in session mode. With
+	// [NoListen], the consumer polls.
 	Listen Listen
 }
 

@@ -59,14 +59,14 @@ func (s *state) drainOrSpill(b *batch) {
 func (s *state) deferAll(jobs []*job) {
 	for len(jobs) > 0 {
 		first, n := jobs[0], 1
-		// After an error, or where the queue can be full, each job needs its own outcome.
-		if first.onlyMoves() && first.pauses == 0 && s.store.HasQueue {
+		// After an error, each job needs its own outcome.
+		if first.onlyMoves() && first.pauses == 0 {
 			for n < min(len(jobs), maxRequeued) && jobs[n].onlyMoves() {
 				n++
 			}
 		}
 		if !first.finished && first.deferral != nil && !s.requeue(jobs[:n]) {
-			first.wait()
+			jobs[slices.IndexFunc(jobs, func(j *job) bool { return !j.finished })].wait()
 			return
 		}
 		jobs = jobs[n:]
@@ -143,7 +143,7 @@ func (s *state) reportDeadLetter(letter DeadLetter) {
 	}
 	letter.Message.Attempt = letter.Attempts
 	err := s.call("dead-letter callback", func(ctx context.Context) error {
-		return s.OnDeadLetter.HandleDeadLetter(ctx, letter)
+		return s.OnDeadLetter.HandleDeadLetter(store.WithHandled(ctx, letter.Message), letter)
 	})
 	if err != nil {
 		s.Logger.Error("dead-letter callback failed", "id", letter.Message.ID, "error", err)

@@ -90,7 +90,7 @@ func (d *delivery) run() outcome {
 				defer context.AfterFunc(j.owned, func() { cancel(ErrReassigned) })()
 			}
 		}
-		return d.handler(ctx, closing, messages)
+		return d.handler(store.WithHandled(ctx, messages...), closing, messages)
 	})
 	end()
 	if !closing.Seal() {

@@ -32,6 +32,10 @@ func (s *state) failed(claimed []*job, failure *store.Failure) {
 		s.activity.count(claimed[0], false)
 	}
 	unknownType := s.OnUnknownType == RetryUnknown && isUnknownType(failure.Err)
+	if unknownType {
+		s.warnOfUnknownType(failure.Err)
+	}
+	s.store.NoteRefusal(failure.Err)
 	conflict := store.IsConflict(failure.Err) && !source.IsPermanent(failure.Err)
 	age := time.Since(claimed[0].Message.Time)
 	switch postponement := source.PostponementOf(failure.Err); {
@@ -76,7 +80,7 @@ func (s *state) failed(claimed []*job, failure *store.Failure) {
 
 func split(jobs []*job) {
 	for _, j := range jobs {
-		j.limit, j.split = (len(jobs)+1)/2, true
+		j.limit, j.split = max(len(jobs)/2, 1), true
 	}
 }
 
@@ -93,20 +97,18 @@ func (s *state) stall(jobs []*job, err error) {
 	s.probeForWorker(s.running)
 }
 
-// postpone makes jobs wait without using an attempt. On an older schema, they wait in memory.
+// postpone makes jobs wait without using an attempt.
 func (s *state) postpone(jobs []*job, failure *store.Failure, p *source.Postponement) {
 	if p.Outage {
 		s.warnRarely("the handler reported that a service is unavailable; no attempt is used",
 			"error", failure.Err)
 	}
-	if s.store.HasQueue {
-		for _, j := range jobs {
-			j.deferral = &store.Deferral{Err: failure.Err, Ticket: failure.Ticket, Postponement: p}
-		}
-		return
-	}
-	s.metrics.Count(metrichook.Postponed, int64(len(jobs)))
+	deferral := s.store.Postponed(failure, p)
 	for _, j := range jobs {
+		if j.deferral = deferral; deferral != nil {
+			continue
+		}
+		s.metrics.Count(metrichook.Postponed, 1)
 		if j.pause = p.Delay; p.Outage {
 			j.pauses++
 			j.pause = source.Backoff(j.pauses, minOutagePause, maxOutagePause)

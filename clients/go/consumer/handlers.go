@@ -17,6 +17,10 @@ import (
 //
 // A registration panics if its type is empty or already registered, or if its handler is nil.
 type Handlers[Tx any] struct {
+	// ExactNumbers rejects a payload with a number that a float or an interface would round. Without
+	// it, the handler gets the nearest float, and one warning is logged for each event type.
+	ExactNumbers bool
+
 	byType    map[string]Handler[Tx]
 	otherwise Handler[Tx]
 }
@@ -38,6 +42,11 @@ func On[Tx, Event any](
 	table.add(eventType, func(ctx context.Context, tx Tx, m Message) error {
 		noteHandler(ctx, handler)
 		event, err := decode[Event](m)
+		if target := reflect.TypeFor[Event](); err == nil && !table.ExactNumbers {
+			roundingOf(ctx).check(m, target)
+		} else if err == nil {
+			err = checkExact(m, target)
+		}
 		if err != nil {
 			return Permanent(fmt.Errorf(
 				"the payload of event type %q is not a valid %v: %w", eventType, reflect.TypeFor[Event](), err))
@@ -85,6 +94,14 @@ func (h *Handlers[Tx]) add(eventType string, handler Handler[Tx]) {
 		h.byType = map[string]Handler[Tx]{}
 	}
 	h.byType[eventType] = handler
+}
+
+func checkExact(m Message, target reflect.Type) error {
+	if path, found := jsonform.Rounded(target, m.Payload); found {
+		return fmt.Errorf("the number at %q would be rounded. "+
+			"Hint: decode it into an int64, a json.Number or a decimal type", path)
+	}
+	return nil
 }
 
 // decode reverses what an enqueue does to a payload.

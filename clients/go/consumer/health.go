@@ -15,7 +15,8 @@ const (
 	Running State = "running"
 	// DatabaseUnavailable means that it waits for the database.
 	DatabaseUnavailable State = "database_unavailable"
-	// BrokerUnavailable means that it waits for the broker.
+	// BrokerUnavailable means that it waits for the broker, or for a topic that is missing or
+	// forbidden.
 	BrokerUnavailable State = "broker_unavailable"
 	// Stopped means that it has ended.
 	Stopped State = "stopped"
@@ -24,7 +25,7 @@ const (
 // Health follows the consumer in whose Config it is set. The zero value is ready to use. Its
 // methods never block, and any goroutine may call them.
 type Health struct {
-	fetched, databaseDown, brokerDown, stopped atomic.Bool
+	fetched, databaseDown, brokerDown, topicMissing, stopped atomic.Bool
 }
 
 // State returns the consumer's current state.
@@ -34,7 +35,7 @@ func (h *Health) State() State {
 		return Stopped
 	case h.databaseDown.Load():
 		return DatabaseUnavailable
-	case h.brokerDown.Load():
+	case h.cannotRead():
 		return BrokerUnavailable
 	case h.fetched.Load():
 		return Running
@@ -50,6 +51,8 @@ func (h *Health) Check() error {
 	return nil
 }
 
+func (h *Health) cannotRead() bool { return h.brokerDown.Load() || h.topicMissing.Load() }
+
 func (h *Health) setConnected(connected bool) {
 	if connected {
 		h.fetched.Store(true)
@@ -58,7 +61,7 @@ func (h *Health) setConnected(connected bool) {
 }
 
 func (h *Health) reset() {
-	for _, flag := range []*atomic.Bool{&h.fetched, &h.databaseDown, &h.brokerDown, &h.stopped} {
+	for _, flag := range []*atomic.Bool{&h.fetched, &h.databaseDown, &h.brokerDown, &h.topicMissing, &h.stopped} {
 		flag.Store(false)
 	}
 }

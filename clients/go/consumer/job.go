@@ -14,6 +14,8 @@ type job struct {
 	// owned ends when the broker will deliver the message again, or the lease that it needs is lost.
 	owned       context.Context
 	acknowledge func()
+	// startBy, unless it is zero, is when a broker's job that has not started moves to the queue.
+	startBy time.Time
 	// positional means that the id must still pass through inbox_identify.
 	positional bool
 	// limit is the size of the largest batch that the job may join.
@@ -73,6 +75,8 @@ func (j *job) onlyMoves() bool {
 func (j *job) mustStay() bool {
 	return j.deferral != nil || j.suspectedCommit != nil || j.split || j.contested || j.Alone
 }
+
+func (j *job) isOverdue(now time.Time) bool { return !j.startBy.IsZero() && now.After(j.startBy) }
 
 func (j *job) isRevoked() bool { return j.owned.Err() != nil }
 

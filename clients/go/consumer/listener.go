@@ -1,6 +1,7 @@
 package consumer
 
 import (
+	"context"
 	"time"
 
 	"commitsend/internal/listener"
@@ -31,13 +32,22 @@ func (s *state) listen() (stop func()) {
 	if s.hasBroker || !notifies || dialer == nil {
 		return func() {}
 	}
-	wake := func(listening bool) {
+	s.subscriber.Payload = payload
+	return listener.Subscribe(s.running, dialer, s.subscriber)
+}
+
+// newSubscriber must be called while Config.Listen is as the application has set it.
+func (s *state) newSubscriber() *listener.Subscriber {
+	subscriber := &listener.Subscriber{Logger: s.Logger, Wake: func(listening bool) {
 		s.listening.Store(listening)
 		if !s.notified.Swap(true) {
 			s.scheduler.demanded.set()
 		}
+	}}
+	if s.Listen != nil {
+		subscriber.Notify = func(ctx context.Context, channel string) error { return s.store.Notify(ctx, channel) }
 	}
-	return listener.Subscribe(s.running, dialer, &listener.Subscriber{Payload: payload, Wake: wake, Logger: s.Logger})
+	return subscriber
 }
 
 // polls reports whether only a fetch can discover a new message.

@@ -2,6 +2,7 @@ package consumer
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -38,7 +39,7 @@ func (s *state) report(session source.Session) {
 				event = "progress"
 			}
 			// Without its broker it has no message in memory, and must not look as if it had caught up.
-			if !s.Health.brokerDown.Load() {
+			if !s.Health.cannotRead() {
 				unreadableSince = time.Time{}
 			} else if unreadableSince.IsZero() {
 				unreadableSince = time.Now()
@@ -91,13 +92,9 @@ func (s *state) signOff() {
 func (s *state) heartbeat(ctx context.Context, event string, backlog *store.Backlog) error {
 	lost := s.lost.Swap(0)
 	careful, response, err := s.store.Heartbeat(ctx, event, lost, backlog, s.activity.report(s.Workers))
-	if rejected := err; rejected != nil && s.store.HasRuns {
-		// Without heartbeats, other processes would take this one for crashed.
-		if careful, response, err = s.store.Heartbeat(ctx, event, lost, backlog, nil); err == nil {
-			s.warnRarely("cannot report the handlers' activity", "error", rejected)
-		}
-	}
-	if err != nil {
+	if errors.Is(err, store.ErrReportRejected) {
+		s.warnRarely("cannot report the handlers' activity", "error", err)
+	} else if err != nil {
 		s.lost.Add(lost)
 		return err
 	}

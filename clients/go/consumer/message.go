@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"reflect"
 	"time"
 
 	"github.com/google/uuid"
@@ -46,11 +47,13 @@ func (m Message) KeyString() string {
 	return source.Text(string(m.Key))
 }
 
-// JSON decodes the payload into v. Its error is [Permanent].
+// JSON decodes the payload into v. Its error is [Permanent]. If a float or an interface in v
+// rounds a number, it logs one warning for each event type to slog.Default().
 func (m Message) JSON(v any) error {
 	if err := json.Unmarshal(m.Payload, v); err != nil {
 		return Permanent(fmt.Errorf("cannot decode the payload as JSON: %w", err))
 	}
+	processRounding.check(m, reflect.TypeOf(v))
 	return nil
 }
 

@@ -2,8 +2,6 @@ package consumer
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"time"
 
 	"commitsend/internal/source"
@@ -24,25 +22,12 @@ const (
 	maxRetryTimers = 1000
 )
 
-// openQueue finds out which functions the schema has, and fails if the consumer needs more.
 func (s *state) openQueue() error {
-	const hint = "Hint: run `outbox migrate`, and restart the consumer"
-	missing, err := s.store.OpenQueue(s.running)
-	switch {
-	case missing == nil:
-		return err
-	case s.withoutTransaction:
-		return fmt.Errorf("commitsend: %w. A handler without a transaction needs it. %s", missing, hint)
-	case s.store.HasQueue:
-		s.Logger.Warn("cannot call inbox_fetch_lanes, so processes share work less evenly, and "+
-			"recover more slowly from a crash. "+hint, "error", errors.Unwrap(missing))
-	case s.hasBroker:
-		s.Logger.Warn("cannot call inbox_fetch, so failing messages can slow down the others. "+hint,
-			"error", errors.Unwrap(missing))
-	default:
-		return fmt.Errorf("commitsend: %w. A consumer without a broker needs it. %s", missing, hint)
+	warning, err := s.store.OpenQueue(s.running, s.hasBroker)
+	if warning != nil {
+		s.Logger.Warn(warning.Text, "error", warning.Err)
 	}
-	return nil
+	return err
 }
 
 // readQueue submits the queue's messages whose turn has come. working ends with the last worker.
@@ -157,7 +142,7 @@ func (q *queue) fetch(d demand) error {
 
 func (q *queue) submitDeferred(records []store.Record, owned context.Context) int {
 	batchSize, startBy := 1, time.Time{}
-	if q.store.HasQueue {
+	if len(records) > 0 && records[0].Leased {
 		batchSize, startBy = q.BatchSize, q.fetchedAt.Add(startTimeout)
 	}
 	jobs := make([]*job, len(records))

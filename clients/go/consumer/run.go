@@ -31,11 +31,10 @@ func run[Tx any](
 	if inbox == nil || handler == nil {
 		return errors.New("commitsend: a consumer requires an inbox and a handler")
 	}
-	pool := store.PoolOf(inbox)
+	pool, choseOnUnknownType := store.PoolOf(inbox), config.OnUnknownType != ""
 	if config, err = config.withDefaults(pool); err != nil {
 		return err
 	}
-	config.Listen = cmp.Or[Listen](config.Listen, inbox)
 	hasBroker, err := source.HasBroker(from, config.Name)
 	if err != nil {
 		return err
@@ -43,7 +42,9 @@ func run[Tx any](
 	s := newState(ctx, config, m, hasBroker)
 	defer s.stop()
 	defer s.disconnect()
-	s.handler = handler
+	s.handler, s.choseOnUnknownType = handler, choseOnUnknownType
+	s.subscriber = s.newSubscriber()
+	s.Listen = cmp.Or[Listen](s.Listen, inbox)
 	s.activity.source, s.activity.topics = source.Describe(from)
 	s.handlerTx = func(ctx context.Context, native any) any { return store.HandlerTx(ctx, inbox, native) }
 	if pool != nil {
@@ -54,7 +55,7 @@ func run[Tx any](
 	policy := store.Policy{
 		Name: s.Name, Instance: s.Instance, MaxAttempts: s.MaxAttempts, MaxPending: s.MaxPending,
 		BlockKey: s.OnDead == BlockKey, NeedsLeases: m.withoutTransaction,
-		HeartbeatInterval: min(s.ReportInterval, maxHeartbeatInterval),
+		HeartbeatInterval: min(s.ReportInterval, maxHeartbeatInterval), FreeConnection: s.subscriber.GiveWay,
 	}
 	open := func() (err error) {
 		s.store, err = store.Open(s.running, inbox, policy)
@@ -92,7 +93,7 @@ func (s *state) consume(from *Source) {
 		Consumer: s.Name, IDHeader: s.IDHeader, Logger: s.Logger, MaxPending: s.MaxPending,
 		Workers: s.Workers, Starved: s.scheduler.isStarved,
 		Submit: s.submit, Check: s.check, Connected: s.Health.setConnected, Lost: s.reportLoss,
-		StartsAt: s.activity.startsAt,
+		StartsAt: s.activity.startsAt, Missing: s.Health.topicMissing.Store,
 	})
 	if err != nil {
 		s.fail(err)
@@ -144,7 +145,7 @@ func (s *state) submit(deliveries ...source.Delivery) {
 	jobs := make([]*job, len(deliveries))
 	for i, d := range deliveries {
 		j := &job{owned: d.Owned, acknowledge: d.Done, positional: d.Positional, limit: s.BatchSize}
-		j.Message, j.Created = d.Message, d.Message.Time
+		j.Message, j.Created, j.startBy = d.Message, d.Message.Time, d.StartBy
 		if d.Positional {
 			// inbox_identify compares the record's own timestamp.
 			j.Created = d.Timestamp

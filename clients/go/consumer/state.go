@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"commitsend/internal/listener"
 	"commitsend/internal/metrichook"
 	"commitsend/internal/store"
 )
@@ -18,12 +19,16 @@ type state struct {
 	mode
 	store *store.Consumer
 	// handler takes the result of handlerTx, or else a *store.Closing.
-	handler   BatchHandler[any]
-	handlerTx func(ctx context.Context, native any) any
-	scheduler *scheduler
-	activity  activity
-	metrics   metrichook.Recorder
-	hasBroker bool
+	handler    BatchHandler[any]
+	handlerTx  func(ctx context.Context, native any) any
+	scheduler  *scheduler
+	activity   activity
+	metrics    metrichook.Recorder
+	hasBroker  bool
+	subscriber *listener.Subscriber
+	// choseOnUnknownType means that the application has set Config.OnUnknownType.
+	choseOnUnknownType bool
+	unknownTypes       typeSet
 
 	// running ends when shutdown starts.
 	running context.Context
@@ -74,6 +79,7 @@ func newState(ctx context.Context, config Config, m mode, hasBroker bool) *state
 	if m.withoutTransaction {
 		s.connections = make(connections, s.Connections)
 	}
+	ctx = context.WithValue(ctx, roundingKey{}, &rounding{logger: config.Logger})
 	s.running, s.stop = context.WithCancel(ctx)
 	s.connected, s.disconnect = context.WithCancel(context.WithoutCancel(ctx))
 	s.transactions, s.abort = context.WithCancelCause(s.connected)

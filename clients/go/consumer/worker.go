@@ -1,10 +1,10 @@
 package consumer
 
 import (
+	"slices"
 	"time"
 
 	"commitsend/internal/metrichook"
-	"commitsend/internal/source"
 	"commitsend/internal/store"
 )
 
@@ -33,7 +33,7 @@ func (s *state) process(b *batch) time.Duration {
 		s.stall(jobs, err)
 		return 0
 	}
-	ran := len(jobs) > 0 && !b.requeues && s.attempt(jobs, b.class)
+	ran := len(jobs) > 0 && !b.requeues && !deferOverdue(jobs, began) && s.attempt(jobs, b.class)
 	s.drainOrSpill(b)
 	for _, run := range b.runs {
 		s.deferAll(run.jobs)
@@ -42,6 +42,18 @@ func (s *state) process(b *batch) time.Duration {
 		return 0
 	}
 	return time.Since(began)
+}
+
+// deferOverdue sends a batch to the queue if the broker has waited too long for one of its jobs.
+func deferOverdue(jobs []*job, now time.Time) bool {
+	if !slices.ContainsFunc(jobs, func(j *job) bool { return j.isOverdue(now) }) ||
+		slices.ContainsFunc(jobs, func(j *job) bool { return j.suspectedCommit != nil }) {
+		return false
+	}
+	for _, j := range jobs {
+		j.deferral = &store.Deferral{}
+	}
+	return true
 }
 
 // identify settles the ids that are derived from a position in Kafka.
@@ -78,11 +90,7 @@ func (s *state) committed(jobs []*job, verdicts []store.Verdict) {
 			j.deferral, j.behindQueue = &store.Deferral{}, !j.Deferred
 			continue
 		case repeated && j.suspectedCommit != nil:
-			j.deferral = &store.Deferral{Err: j.suspectedCommit.Err, Retry: s.backoff(j), Ticket: j.suspectedCommit.Ticket}
-			if s.store.HasQueue {
-				// If the row is still there, the message has not failed alone.
-				j.deferral.Postponement = &source.Postponement{}
-			}
+			j.deferral = s.store.Suspected(j.suspectedCommit, s.backoff(j))
 			continue
 		case verdicts[i] == store.Apply:
 			s.activity.count(j, true)
@@ -98,7 +106,7 @@ func (s *state) committed(jobs []*job, verdicts []store.Verdict) {
 		}
 		j.finish()
 		// Another process works on this lane, or the job was out of date.
-		j.blocks = j.Deferred && verdicts[i] == store.Waiting
+		j.blocks = j.Deferred && !verdicts[i].Advances()
 	}
 	if applied > 0 {
 		s.metrics.Count(metrichook.Applied, applied)

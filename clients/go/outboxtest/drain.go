@@ -128,7 +128,7 @@ func (o *Outbox[Tx]) deliver(ctx context.Context, s *subscriber, batch []store.S
 			messages[i] = received(m, s.outcomes[m.ID].attempts+1)
 		}
 		o.mu.Unlock()
-		return s.attempt(ctx, messages, crash)
+		return s.attempt(store.WithHandled(ctx, messages...), messages, crash)
 	}
 	err := errCrash
 	if twice {

@@ -33,6 +33,7 @@ func RunHandler[Tx any](
 	for _, apply := range opts {
 		apply(&m)
 	}
+	ctx = store.WithHandled(ctx, m)
 	return handler(tracehook.Extract(store.WithTx(ctx, tx), m.Headers), tx, m)
 }
 

@@ -64,6 +64,11 @@ func (d poolDriver) acquire(ctx context.Context, use store.Use) (borrowed, error
 	if err != nil {
 		go own.Close()
 	}
+	if store.IsRefused(err) && d.spare != nil && d.spare.Stat().TotalConns() > 0 {
+		// The spare connection may be the last one that the server allows.
+		conn, err = d.spare.Acquire(ctx)
+		return borrowed{Conn: conn}, err
+	}
 	return borrowed{conn, own}, err
 }
 

@@ -18,6 +18,9 @@ const (
 	// A subscription that receives nothing for this long has nothing to read. The queue's length
 	// would not show that, because another process may be its single active consumer.
 	quietPeriod = time.Second
+	// RabbitMQ closes a channel that holds a delivery for consumer_timeout, by default 30 minutes.
+	// That would cancel the running handlers, so a prefetched message waits only this long for its own.
+	maxWait = 5 * time.Minute
 )
 
 type session struct {
@@ -142,7 +145,9 @@ func (s *session) receive(ctx context.Context, sub *subscription) error {
 				_ = sub.channel.Ack(tag, false)
 			}
 			m := toMessage(d, s.queue, s.IDHeader)
-			s.Submit(source.Delivery{Message: m, NearLimit: isNearLimit(m), Owned: owned, Done: done})
+			s.Submit(source.Delivery{
+				Message: m, NearLimit: isNearLimit(m), StartBy: time.Now().Add(maxWait), Owned: owned, Done: done,
+			})
 			s.Connected(true)
 		}
 	}

@@ -2,7 +2,9 @@ package listener
 
 import (
 	"bufio"
+	"cmp"
 	"context"
+	"crypto/rand"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -20,6 +22,7 @@ const (
 	// the fetch that runs every second.
 	pingInterval    = 15 * time.Second
 	responseTimeout = 10 * time.Second
+	probeTimeout    = 2 * time.Second
 	// maxMessageBytes is far above a notification's 8,000.
 	maxMessageBytes = 1 << 20
 )
@@ -49,6 +52,8 @@ type Conn struct {
 	reader *bufio.Reader
 	pid    uint32
 	notify func(payload string)
+	// heard is the channel of the last notification.
+	heard string
 }
 
 // Hijack takes the socket of an idle connection, which pgx then regards as closed.
@@ -70,16 +75,37 @@ func Hijack(ctx context.Context, from PgConn) (*Conn, error) {
 	return conn, nil
 }
 
-func (c *Conn) listen() error {
-	// A pooler makes up the process id that it sends at login.
+// checkDirect returns errPooler if the process id of the login is made up, as a pooler's is.
+func (c *Conn) checkDirect() error {
 	rows, err := c.query(fmt.Sprint("select 1 where pg_catalog.pg_backend_pid() = ", c.pid))
-	if err != nil {
-		return err
-	}
-	if rows == 0 {
+	if err == nil && rows == 0 {
 		return errPooler
 	}
-	_, err = c.query("listen " + channel)
+	return err
+}
+
+// probe returns errPooler unless a notification reaches the connection while it is idle. send
+// notifies a channel from another connection.
+func (c *Conn) probe(send func(channel string) error) error {
+	name := "outbox_probe_" + strings.ToLower(rand.Text())
+	if _, err := c.query("listen " + name); err != nil {
+		return err
+	}
+	err := send(name)
+	for deadline := time.Now().Add(probeTimeout); err == nil && c.heard != name; {
+		c.setTimeout(time.Until(deadline))
+		if _, err = c.reader.Peek(1); err == nil {
+			_, err = c.receive()
+		} else if errors.Is(err, os.ErrDeadlineExceeded) {
+			err = errPooler
+		}
+	}
+	_, unlistened := c.query("unlisten " + name)
+	return cmp.Or(err, unlistened)
+}
+
+func (c *Conn) listen() error {
+	_, err := c.query("listen " + channel)
 	return err
 }
 
@@ -89,7 +115,7 @@ func (c *Conn) wait() error {
 	_, err := c.reader.Peek(1)
 	if errors.Is(err, os.ErrDeadlineExceeded) {
 		// Repeating it changes nothing, and shows the connection's purpose in pg_stat_activity.
-		_, err = c.query("listen " + channel)
+		err = c.listen()
 	} else if err == nil {
 		_, err = c.receive()
 	}
@@ -131,7 +157,8 @@ func (c *Conn) receive() (kind byte, err error) {
 	switch kind {
 	case notification:
 		// The sender's process id precedes the channel.
-		if payload, ok := strings.CutPrefix(string(body[min(4, size):]), channel+"\x00"); ok {
+		name, payload, _ := strings.Cut(string(body[min(4, size):]), "\x00")
+		if c.heard = name; name == channel {
 			c.notify(strings.TrimSuffix(payload, "\x00"))
 		}
 	case errorResponse:

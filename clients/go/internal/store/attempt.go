@@ -90,7 +90,7 @@ func (c *Consumer) Claim(
 func (c *Consumer) claimsAsRecorded(records []*Record, recorded bool) bool {
 	const minBatch = 4
 	_, isMySQL := c.dialect.(MySQL)
-	return c.HasRuns && (recorded || isMySQL && len(records) >= minBatch)
+	return c.hasRuns && (recorded || isMySQL && len(records) >= minBatch)
 }
 
 // Native returns the driver's transaction.

@@ -27,16 +27,19 @@ type Policy struct {
 	HeartbeatInterval time.Duration
 	// NeedsLeases means that only a lease keeps another process from running the same message.
 	NeedsLeases bool
+	// FreeConnection, if set, is called when the server has refused a connection as one too many. It
+	// returns whether another try may succeed.
+	FreeConnection func() bool
 }
 
 // Consumer calls the inbox's functions for one run of a consumer. consumer/README.md
 // describes them.
 type Consumer struct {
 	Policy
-	// HasQueue is false if inbox_due and inbox_defer stand in for inbox_fetch and inbox_requeue.
-	HasQueue bool
-	// HasRuns is false on a schema without inbox_fetch_lanes and the functions that came with it.
-	HasRuns          bool
+	// hasQueue is false if inbox_due and inbox_defer stand in for inbox_fetch and inbox_requeue.
+	hasQueue bool
+	// hasRuns is false on a schema without inbox_fetch_lanes and the functions that came with it.
+	hasRuns          bool
 	run              string
 	dialect          Dialect
 	driver           Driver
@@ -48,12 +51,13 @@ type Consumer struct {
 func Open[Tx any](ctx context.Context, in *Inbox[Tx], policy Policy) (*Consumer, error) {
 	run := uuid.New()
 	c := &Consumer{
-		Policy: policy, HasQueue: true, run: hex.EncodeToString(run[:]), dialect: in.dialect, driver: in.driver,
+		Policy: policy, hasQueue: true, run: hex.EncodeToString(run[:]), dialect: in.dialect, driver: in.driver,
 	}
 	if schema, ok := in.dialect.(Schema); ok {
 		c.claimSQL, c.claimRecordedSQL = schema.sql(claimSQL), schema.sql(claimRecordedSQL)
 	}
 	if in.driver.Adapt == nil {
+		c.driver = c.retryingRefusals(c.driver)
 		return c, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
@@ -62,6 +66,7 @@ func Open[Tx any](ctx context.Context, in *Inbox[Tx], policy Policy) (*Consumer,
 	if c.driver, err = in.driver.Adapt(ctx, policy.NeedsLeases); err != nil {
 		return nil, in.dialect.hint(err, writerRole)
 	}
+	c.driver = c.retryingRefusals(c.driver)
 	return c, nil
 }
 

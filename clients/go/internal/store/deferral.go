@@ -68,9 +68,9 @@ func (c *Consumer) Defer(ctx context.Context, r *Record, d Deferral) (Deferred, 
 }
 
 // DeferAll is Defer for several messages in one transaction. They must have one key, because a relay
-// locks lanes in another order.
+// locks lanes in another order. It stops after OutcomeFull.
 func (c *Consumer) DeferAll(ctx context.Context, records []*Record, d Deferral) ([]Deferred, error) {
-	if c.HasRuns && d.Err != nil {
+	if c.hasRuns && d.Err != nil {
 		// A trace that the database rejects, as for its encoding, must not hold the message up.
 		if results, err := c.deferAll(ctx, records, d, true); err == nil {
 			return results, nil
@@ -84,6 +84,9 @@ func (c *Consumer) deferAll(ctx context.Context, records []*Record, d Deferral, 
 	return results, c.write(ctx, func(ctx context.Context, q Query) (err error) {
 		for i := 0; i < len(records) && err == nil; i++ {
 			results[i], err = c.requeue(ctx, q, records[i], d)
+			if results[i].Outcome == OutcomeFull {
+				break
+			}
 			if m := records[i].Message; traced && err == nil && results[i].Outcome != OutcomeDone {
 				args := []any{c.Name, hex.EncodeToString(m.ID[:]), ReportedType(m), orNull(TraceOf(d.Err))}
 				err = c.call(ctx, q, "inbox_record_failure", args)
@@ -122,7 +125,7 @@ func (c *Consumer) requeue(ctx context.Context, q Query, r *Record, d Deferral) 
 		retry = ceilMillis(d.Retry)
 	}
 	function, variant := "inbox_requeue", any(d.Postponement == nil)
-	if !c.HasQueue {
+	if !c.hasQueue {
 		function, variant = "inbox_defer", c.MaxPending
 	}
 	args := []any{

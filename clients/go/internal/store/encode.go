@@ -58,6 +58,7 @@ func encode(ctx context.Context, m commitsend.Message) (encoded, error) {
 
 	headers := make(map[string]string, len(m.Headers))
 	maps.Copy(headers, m.Headers)
+	dropInherited(ctx, headers, payload, key, m.ExplicitType)
 	tracehook.Inject(ctx, headers)
 	if isBinary {
 		headers[source.KeyEncodingHeader] = "base64"

@@ -72,13 +72,12 @@ func ReportedType(m source.Message) string {
 	return ""
 }
 
-// Heartbeat sends an event of the process, with the backlog and the report unless they are nil. It
-// returns whether attempts must be recorded first, and the report's response or nil.
-func (c *Consumer) Heartbeat(
+// heartbeat is one transaction of [Consumer.Heartbeat]. report may be nil.
+func (c *Consumer) heartbeat(
 	ctx context.Context, event string, lost int64, backlog *Backlog, report *Report,
 ) (careful bool, response *Response, err error) {
 	function, args := "inbox_heartbeat", []any{c.Name, c.Instance, event, lost}
-	if c.HasRuns {
+	if c.hasRuns {
 		function = "inbox_run_heartbeat"
 		args = []any{c.Name, c.Instance, c.run, event, lost, ceilMillis(c.HeartbeatInterval)}
 	} else if event == "stopping" {
@@ -91,7 +90,7 @@ func (c *Consumer) Heartbeat(
 				return err
 			}
 		}
-		if err := c.call(ctx, q, function, args, &careful); err != nil || !c.HasRuns || report == nil {
+		if err := c.call(ctx, q, function, args, &careful); err != nil || report == nil {
 			return err
 		}
 		var text string

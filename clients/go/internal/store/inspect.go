@@ -10,7 +10,7 @@ import (
 // Record notes that attempts begin, so that a crash can be traced to them. If a message has a
 // stricter suspect limit than this one, it notes nothing and returns each message's limit.
 func (c *Consumer) Record(ctx context.Context, records []*Record, suspectLimit int, alone bool) ([]int, error) {
-	if !c.HasRuns {
+	if !c.hasRuns {
 		return nil, c.write(ctx, func(ctx context.Context, q Query) error {
 			return c.call(ctx, q, "inbox_start", []any{c.Name, references(records), c.run, alone})
 		})
@@ -46,7 +46,7 @@ func (c *Consumer) Peek(ctx context.Context, records []*Record, recorded bool) (
 // Draining reports for each of a broker's messages whether its key is about to leave the queue.
 func (c *Consumer) Draining(ctx context.Context, records []*Record) ([]bool, error) {
 	draining := make([]bool, len(records))
-	if !c.HasRuns {
+	if !c.hasRuns {
 		return draining, nil
 	}
 	result, err := c.inspect(ctx, "inbox_draining", records)

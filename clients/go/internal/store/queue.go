@@ -8,35 +8,20 @@ import (
 	"github.com/google/uuid"
 )
 
-// OpenQueue sets HasQueue and HasRuns. missing says which function, or privilege to call it, is
-// missing, and err is any other error.
-func (c *Consumer) OpenQueue(ctx context.Context) (missing, err error) {
-	function := "inbox_fetch"
-	_, err = c.read(ctx, function, c.Name, c.run, "", 0)
-	if c.HasQueue = err == nil; c.HasQueue {
-		function = "inbox_fetch_lanes"
-		_, err = c.read(ctx, function, c.Name, c.run, "", 0, 1)
-	}
-	if c.HasRuns = err == nil; IsMisconfigured(err) {
-		return fmt.Errorf("cannot call %s: %w", function, err), nil
-	}
-	return nil, err
-}
-
 // FetchLanes renews the leases of the held lanes, releases the others, and leases further ones. It
 // returns up to laneRows messages of each, in order.
 func (c *Consumer) FetchLanes(ctx context.Context, held string, maxRows, laneRows int) ([]Record, error) {
-	if !c.HasRuns {
+	if !c.hasRuns {
 		return c.Fetch(ctx, held, maxRows)
 	}
 	records, err := c.read(ctx, "inbox_fetch_lanes", c.Name, c.run, held, maxRows, laneRows)
 	return records, c.dialect.hint(err, writerRole)
 }
 
-// Fetch stands in for FetchLanes on an older schema. Without HasQueue it leases nothing, and also
+// Fetch stands in for FetchLanes on an older schema. Without hasQueue it leases nothing, and also
 // returns the messages of held lanes.
 func (c *Consumer) Fetch(ctx context.Context, held string, maxRows int) (records []Record, err error) {
-	if c.HasQueue {
+	if c.hasQueue {
 		records, err = c.read(ctx, "inbox_fetch", c.Name, c.run, held, maxRows)
 	} else if maxRows > 0 {
 		records, err = c.read(ctx, "inbox_due", c.Name)
@@ -46,7 +31,7 @@ func (c *Consumer) Fetch(ctx context.Context, held string, maxRows int) (records
 
 func (c *Consumer) read(ctx context.Context, function string, args ...any) (records []Record, err error) {
 	err = c.callAlone(ctx, ForRenewal, function, args, func(rows Rows) error {
-		records = append(records, Record{})
+		records = append(records, Record{Leased: function != "inbox_due"})
 		return records[len(records)-1].scan(rows)
 	})
 	return records, err

@@ -26,6 +26,8 @@ type Record struct {
 	Created time.Time
 	// Deferred is true for a record from the queue, which sets the remaining fields.
 	Deferred bool
+	// Leased means that no other process gets the message until its lane is released.
+	Leased   bool
 	Attempts int
 	Alone    bool
 	// Unreadable is the error of an envelope that cannot be decoded.

@@ -16,6 +16,9 @@ const (
 	Waiting Verdict = 'w'
 )
 
+// Advances reports whether the message is done, so that the next one of its key may run.
+func (v Verdict) Advances() bool { return v == Apply || v == Duplicate || v == DeadLettered }
+
 // parseVerdicts reads the letter that inbox_claim returns for each message. It returns nil if a
 // letter is unknown.
 func parseVerdicts(letters string) []Verdict {

@@ -3,6 +3,7 @@ package tests
 import (
 	"context"
 	"log/slog"
+	"net/url"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
@@ -72,4 +73,23 @@ func TestListenRejectsAWrappedPool(t *testing.T) {
 	err := consumer.Run(ctx, pgxoutbox.NewInbox(admin), nil, config,
 		func(context.Context, pgx.Tx, consumer.Message) error { return nil })
 	errorContains(t, err, "Config.Listen cannot listen. Hint:")
+}
+
+func TestListenerGivesWayToTheLastConnectionOfALogin(t *testing.T) {
+	name := unique()
+	must(admin.Exec(ctx, "create role "+name+" login password '"+name+"' connection limit 1 in role outbox_writer"))
+	defer func() { must(admin.Exec(ctx, "drop role "+name)) }()
+	location := must(url.Parse(databaseURL))
+	location.User = url.UserPassword(name, name)
+	inbox, log, wakes := pgxoutbox.NewInbox(pgxoutbox.URL(location.String())), make(logLines, 1), make(chan bool, 10)
+	subscriber := &listener.Subscriber{
+		Wake: func(listening bool) { wakes <- listening }, Logger: slog.New(slog.NewTextHandler(log, nil)),
+	}
+	defer listener.Subscribe(ctx, store.DialerOf(inbox), subscriber)()
+	equal(t, await(t, wakes), true)
+
+	calls := must(store.Open(ctx, inbox, store.Policy{Name: name, FreeConnection: subscriber.GiveWay}))
+	until(t, func() bool { return calls.Notify(ctx, name) == nil })
+	equal(t, await(t, wakes), false)
+	log.await(t, "polls for 5 minutes")
 }
