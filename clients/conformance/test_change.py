@@ -31,9 +31,6 @@ WORKERS = 4
 
 on_kafka = on(brokers=["kafka"])
 directly = on(databases=["postgres"], brokers=["inbox"])
-with_and_without_transaction = pytest.mark.parametrize(
-    "kind", [{}, {"TRANSACTION": "none"}], ids=["transaction", "none"]
-)
 
 
 @pytest.fixture
@@ -149,7 +146,11 @@ def expect_absence_and_return(
 
 
 @on_kafka
-@with_and_without_transaction
+@pytest.mark.parametrize(
+    "kind",
+    [{}, {"TRANSACTION": "none"}, {"TRANSACTION": "closing", "BALANCER": "range"}],
+    ids=["transaction", "none", "closing"],
+)
 def test_rebalance_leaves_the_handlers_of_kept_partitions_running(
     db: Db, broker: Kafka, consume: Start, service: Service, kind: dict[str, object]
 ) -> None:
@@ -177,7 +178,7 @@ def test_rebalance_leaves_the_handlers_of_kept_partitions_running(
 
 
 @on(brokers=["rabbitmq"])
-@with_and_without_transaction
+@pytest.mark.parametrize("kind", [{}, {"TRANSACTION": "none"}], ids=["transaction", "none"])
 def test_full_prefetch_leaves_a_slow_handler_running(
     db: Db, broker: RabbitMq, consume: Start, service: Service, kind: dict[str, object]
 ) -> None:
