@@ -21,6 +21,7 @@ from opentelemetry import metrics
 from opentelemetry.sdk.metrics import MeterProvider
 from opentelemetry.sdk.metrics.export import InMemoryMetricReader, Sum
 
+from commitsend import aio, enqueue
 from commitsend.consumer import (
     AsyncConsumer,
     AsyncDatabase,
@@ -88,7 +89,19 @@ async def call_api(message: ReceivedMessage) -> None:
         say(f"end {message.id}")
 
 
-async def apply(message: ReceivedMessage, execute: Execute) -> None:
+async def follow_up(message: ReceivedMessage, tx: Any) -> None:
+    arguments = "follow-up", {"follows": True}
+    options: dict[str, Any] = {"key": "follow-up", "headers": dict(message.headers)}
+    if not IS_ASYNC:
+        enqueue(tx, *arguments, **options)
+    elif IS_MYSQL:
+        await tx.run_sync(enqueue, *arguments, **options)
+    else:
+        await aio.enqueue(tx, *arguments, **options)
+
+
+async def apply(message: ReceivedMessage, tx: Any = None) -> None:
+    execute: Execute = execute_in_autocommit if tx is None else partial(execute_in, tx)
     x = message.headers.get("x")
     places = [placeholder(number, type) for number, type in enumerate(TYPES, 1)]
     payload: bytes | str = message.payload
@@ -119,6 +132,8 @@ async def apply(message: ReceivedMessage, execute: Execute) -> None:
             raise Unavailable("the scenario asked for an outage")
         case "retry-after":
             raise RetryAfter(timedelta(milliseconds=int(argument)))
+        case "follow-up":
+            await follow_up(message, tx)
         case "swallow":
             with suppress(Exception):
                 await execute("select 1/0")
@@ -197,13 +212,13 @@ async def handle_all(messages: list[ReceivedMessage], given: Any) -> None:
     for message in messages:
         await call_api(message)
         if TRANSACTION == "none":
-            await apply(message, execute_in_autocommit)
+            await apply(message)
         elif TRANSACTION is None:
-            await apply(message, partial(execute_in, given))
+            await apply(message, given)
     if TRANSACTION == "closing":
         async with entered(given.transaction()) as tx:
             for message in messages:
-                await apply(message, partial(execute_in, tx))
+                await apply(message, tx)
 
 
 def handler_options() -> dict[str, Any]:
@@ -248,7 +263,10 @@ def listen() -> object:
 
 def options() -> dict[str, Any]:
     backoff = timedelta(milliseconds=int(ENV["BACKOFF_MS"]))
-    kafka_config = {"session.timeout.ms": 6000, "heartbeat.interval.ms": 500}
+    kafka_config: dict[str, object] = {"session.timeout.ms": 6000, "heartbeat.interval.ms": 500}
+    if ENV.get("START") == "now":
+        kafka_config["auto.offset.reset"] = "latest"
+    source = ENV.get("SOURCE", "")
     connections = TRANSACTION and ENV.get("CONNECTIONS")
     return {
         **handler_options(),
@@ -256,11 +274,11 @@ def options() -> dict[str, Any]:
         "connections": int(connections) if connections else None,
         "listen": listen(),
         "on_dead_letter": for_variant(on_dead_letter),
-        "on_unknown_type": ENV.get("ON_UNKNOWN_TYPE", "retry"),
+        **({"on_unknown_type": ENV["ON_UNKNOWN_TYPE"]} if "ON_UNKNOWN_TYPE" in ENV else {}),
         "shutdown_timeout": timedelta(milliseconds=int(ENV.get("SHUTDOWN_TIMEOUT_MS", 10_000))),
         "name": ENV["CONSUMER"],
         "broker": BROKER,
-        "source": ENV.get("SOURCE", ()),
+        "source": source.split(",") if IS_KAFKA else source or (),
         "workers": int(ENV["WORKERS"]),
         "max_attempts": int(ENV["MAX_ATTEMPTS"]),
         "max_pending": int(ENV["MAX_PENDING"]),
