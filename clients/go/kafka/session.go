@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -238,5 +239,10 @@ type logger struct{ to *slog.Logger }
 func (logger) Level() kgo.LogLevel { return kgo.LogLevelWarn }
 
 func (l logger) Log(_ kgo.LogLevel, message string, fields ...any) {
+	// commitEnds commits before the first fetch, which franz-go takes for a lost membership. It means
+	// only its own record of commits, which the session does not use.
+	if strings.HasPrefix(message, "received an OffsetCommitResponse after our group session has ended") {
+		return
+	}
 	l.to.Warn("kafka: "+message, fields...)
 }
