@@ -103,7 +103,7 @@ func (s *scheduler) heldLanes() string {
 func (s *scheduler) giveBack(now time.Time) (dropped bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.lines = slices.DeleteFunc(s.lines, func(from *line) bool {
+	s.lines = slices.DeleteFunc(s.lines, func(from *readyLine) bool {
 		before := len(from.lanes)
 		from.lanes = slices.DeleteFunc(from.lanes, func(l *lane) bool { return !s.retain(l, now) })
 		if len(from.lanes) < before {

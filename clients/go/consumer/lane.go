@@ -40,14 +40,14 @@ type batch struct {
 	size int
 }
 
-// line has the ready lanes whose first jobs are of one class, the longest wait first.
-type line struct {
+// readyLine has the ready lanes whose first jobs are of one class, the longest wait first.
+type readyLine struct {
 	class
 	lanes []*lane
 }
 
 // take removes the first lanes for a batch of at most limit jobs.
-func (from *line) take(limit int) *batch {
+func (from *readyLine) take(limit int) *batch {
 	b := &batch{class: from.class}
 	for len(from.lanes) > 0 {
 		l, taken := from.lanes[0], 0

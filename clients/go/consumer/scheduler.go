@@ -19,7 +19,7 @@ type scheduler struct {
 	lanes   map[*lane]struct{}
 	byKey   map[laneKey]*lane
 	// lines take turns. None is empty.
-	lines []*line
+	lines []*readyLine
 	// busy counts the workers that hold a batch, and suspects their jobs by suspect limit.
 	busy     int
 	suspects map[int]int
@@ -112,15 +112,15 @@ func (s *scheduler) turn() int {
 	case alone >= 0:
 		return alone
 	}
-	return slices.IndexFunc(s.lines, func(l *line) bool { return s.budget(l) > 0 })
+	return slices.IndexFunc(s.lines, func(l *readyLine) bool { return s.budget(l) > 0 })
 }
 
 func (s *scheduler) aloneLine() int {
-	return slices.IndexFunc(s.lines, func(l *line) bool { return l.alone })
+	return slices.IndexFunc(s.lines, func(l *readyLine) bool { return l.alone })
 }
 
 // budget returns how many more jobs of the line may run now.
-func (s *scheduler) budget(l *line) int {
+func (s *scheduler) budget(l *readyLine) int {
 	if l.suspectLimit == 0 {
 		return math.MaxInt
 	}
@@ -207,10 +207,10 @@ func (s *scheduler) resume(l *lane, owned context.Context, pause time.Duration) 
 
 func (s *scheduler) makeReady(l *lane) {
 	c := l.jobs[0].class()
-	if i := slices.IndexFunc(s.lines, func(other *line) bool { return other.class == c }); i >= 0 {
+	if i := slices.IndexFunc(s.lines, func(other *readyLine) bool { return other.class == c }); i >= 0 {
 		s.lines[i].lanes = append(s.lines[i].lanes, l)
 	} else {
-		s.lines = append(s.lines, &line{c, []*lane{l}})
+		s.lines = append(s.lines, &readyLine{c, []*lane{l}})
 	}
 	s.changed.Signal()
 }
