@@ -26,7 +26,7 @@ metrics.setGlobalMeterProvider({
 
 async function postgres() {
   const { default: pg } = await import("pg");
-  const { database } = await import("commitsend/pg");
+  const { database, enqueue } = await import("commitsend/pg");
   const pool = new pg.Pool({ connectionString: env.DATABASE_URL, max: optional(env.POOL_SIZE) });
   const text =
     "select apply($1::uuid, $2::text, $3::bytea, $4::bytea, $5::int, $6::boolean, $7::text)";
@@ -34,6 +34,7 @@ async function postgres() {
     pool,
     second: new pg.Pool({ connectionString: env.DATABASE_URL, max: 2 }).on("error", () => {}),
     database: database(pool),
+    enqueue,
     listen: env.LISTEN?.includes("://")
       ? database(new pg.Pool({ connectionString: env.LISTEN }))
       : env.LISTEN !== "false",
@@ -44,26 +45,26 @@ async function postgres() {
 
 async function mysql() {
   const { createPool } = await import("mysql2/promise");
+  const { database, enqueue } = await import("commitsend/mysql2");
   const pool = createPool(env.DATABASE_URL);
   const text = "select apply(?, ?, ?, ?, ?, ?, ?) as result";
   return {
     pool,
     second: createPool({ uri: env.DATABASE_URL, connectionLimit: 2 }),
-    database: (await import("commitsend/mysql2")).database(pool),
+    database: database(pool),
+    enqueue,
     apply: async (tx, values) => String((await tx.query(text, values))[0][0].result),
     mistake: (tx) => tx.execute("select ?", [1, 2]),
   };
 }
 
-const { pool, second, database, listen, apply, mistake } = await (env.DATABASE_URL.startsWith(
-  "mysql",
-)
-  ? mysql()
-  : postgres());
+const { pool, second, database, enqueue, listen, apply, mistake } =
+  await (env.DATABASE_URL.startsWith("mysql") ? mysql() : postgres());
 
 const source = !env.BROKER_URL.startsWith("amqp")
   ? (await import("commitsend/kafka")).kafka(env.BROKER_URL, {
-      topics: [env.SOURCE],
+      topics: env.SOURCE.split(","),
+      start: env.START || undefined,
       consumer: { sessionTimeout: 6000, heartbeatInterval: 500 },
     })
   : (await import("commitsend/rabbitmq")).rabbitmq(env.BROKER_URL, { queue: env.SOURCE });
@@ -105,6 +106,10 @@ async function write({ id, topic, key, payload, attempt, tombstone, headers }, t
   if (verb === "permanent") throw new PermanentError("the scenario asked for a dead letter");
   if (verb === "swallow") await tx.query("select 1/0").catch(() => undefined);
   if (verb === "mistake") await mistake(tx);
+  if (verb === "follow-up") {
+    const options = { key: "follow-up", headers: { ...headers }, allowAutocommit: tx === second };
+    await enqueue(tx, "follow-up", { follows: true }, options);
+  }
   if (verb === "hang") await setTimeout(3_600_000, undefined, { ref: false });
   if (verb === "crash") process.kill(process.pid, "SIGKILL");
 }

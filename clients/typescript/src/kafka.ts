@@ -1,13 +1,24 @@
 /** A consumer's source over KafkaJS. */
 import type { ConsumerConfig, KafkaConfig, SASLOptions } from "kafkajs";
-import { rejectUnknown } from "./checks";
-import { KafkaSession } from "./consumer/kafka-session";
-import { inboxSource, type Source } from "./consumer/source";
+import { checkChoice, rejectUnknown } from "./checks";
+import { type KafkaSetup, Subscription } from "./consumer/kafka-subscription";
+import { clusterOf } from "./consumer/kafka-topics";
+import { inboxSource, type Reader, type Source } from "./consumer/source";
 import { type BrokerUrl, parseBrokerUrl } from "./consumer/url";
+import { MAX_DELAY_MS } from "./consumer/waiting";
+
+/** How soon a new partition or topic is noticed. KafkaJS's own default is 5 minutes. */
+const METADATA_MAX_AGE_MS = 10_000;
+const MIN_REFRESH_MS = 1000;
 
 export interface KafkaOptions {
-  /** The topics to read. KafkaJS matches a pattern against the topics that exist on connecting. */
+  /** The topics to read. One that is missing or forbidden is read as soon as that is possible. */
   topics: readonly (string | RegExp)[];
+  /**
+   * Where a new group starts. A partition or topic that is added later is always read from its
+   * beginning. Default: `beginning`.
+   */
+  start?: "beginning" | "now" | undefined;
   /** Passed to `new Kafka()`. Overrides what the URL sets. */
   client?: Partial<KafkaConfig> | undefined;
   /** Passed to `kafka.consumer()`. The group is always the consumer's name. */
@@ -18,8 +29,12 @@ export interface KafkaOptions {
  * Returns a source for `kafka://[USER:PASSWORD@]HOST[:PORT][,HOST...]` or `kafkas://...`. With
  * `inbox:`, the consumer reads only its queue in the database, and KafkaJS is not loaded.
  */
-export function kafka(url: string, { topics, client, consumer, ...rest }: KafkaOptions): Source {
+export function kafka(
+  url: string,
+  { topics, start = "beginning", client, consumer, ...rest }: KafkaOptions,
+): Source {
   rejectUnknown(rest);
+  checkChoice("start", start, "beginning", "now");
   const inbox = inboxSource(url);
   // The database compares names, and would report each topic of a pattern as missing.
   const names =
@@ -41,25 +56,43 @@ export function kafka(url: string, { topics, client, consumer, ...rest }: KafkaO
     logLevel: logLevel.NOTHING,
     ...client,
   };
-  return {
-    broker: "Kafka",
-    kind: "kafka",
-    topics: names,
-    read(reader) {
-      const cluster = new Kafka(config);
-      const member = cluster.consumer({
+  const metadataMaxAge = consumer?.metadataMaxAge ?? METADATA_MAX_AGE_MS;
+  const setupFor = (groupId: string): KafkaSetup => ({
+    topics: [...topics],
+    startsNow: start === "now",
+    refreshMs: Math.min(Math.max(metadataMaxAge, MIN_REFRESH_MS), MAX_DELAY_MS),
+    consumer: () =>
+      new Kafka(config).consumer({
         allowAutoTopicCreation: false,
         readUncommitted: false,
         // KafkaJS sends heartbeats and resumes partitions only between fetches.
         maxWaitTimeInMs: 250,
         ...consumer,
-        groupId: reader.consumer,
+        groupId,
+        metadataMaxAge,
         // The consumer reconnects by itself, also after errors that KafkaJS considers final.
         retry: { retries: 2, ...consumer?.retry, restartOnFailure: () => Promise.resolve(false) },
-      });
-      return new KafkaSession(member, cluster.admin({ retry: { retries: 2 } }), reader).run([
-        ...topics,
-      ]);
+      }),
+    admin: () => new Kafka(config).admin({ retry: { retries: 2 } }),
+    cluster: () =>
+      clusterOf(
+        new Kafka({ ...config, retry: { retries: 2, ...config.retry } }),
+        groupId,
+        consumer?.allowAutoTopicCreation ?? false,
+      ),
+  });
+  // What a consumer knows about its topics outlasts a connection.
+  const subscriptions = new WeakMap<Reader, Subscription>();
+  return {
+    broker: "Kafka",
+    kind: "kafka",
+    topics: names,
+    start,
+    read(reader) {
+      const subscription =
+        subscriptions.get(reader) ?? new Subscription(setupFor(reader.consumer), reader);
+      subscriptions.set(reader, subscription);
+      return subscription.read();
     },
   };
 }

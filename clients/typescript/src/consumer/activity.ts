@@ -51,7 +51,7 @@ export class Activity {
       source: source ? (source.kind ?? "other") : "inbox",
       // A part of the list would cause warnings about the other topics.
       topics: asciiJson(this.topics).length < MAX_REPORT_BYTES / 2 ? this.topics : [],
-      start: source?.kind === "kafka" ? "beginning" : null,
+      start: source?.kind === "kafka" ? (source.start ?? "beginning") : null,
       workers,
       running: running.size,
       oldest: [...running].slice(0, MAX_OLDEST).map(([jobs, since]) => {

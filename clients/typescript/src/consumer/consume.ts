@@ -67,6 +67,9 @@ async function run<Tx>(options: AnyOptions<Tx>, status: Status): Promise<void> {
     isPaused: () => status.paused && scheduler.idleWorkers === settings.workers,
     submit: (delivery) => scheduler.submit(delivery),
     lost: (count) => maintenance.reportLoss(count),
+    incomplete(isIncomplete) {
+      status.incompleteSince = isIncomplete ? (status.incompleteSince ?? new Date()) : undefined;
+    },
     fetched(lag) {
       if (!status.fetched) maintenance.reportSoon();
       Object.assign(status, { fetched: true, lag, brokerUnavailableSince: undefined });

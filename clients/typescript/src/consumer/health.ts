@@ -13,6 +13,8 @@ export class Status {
   databaseAvailable = true;
   /** Messages in an unreachable broker count as waiting since this time. */
   brokerUnavailableSince: Date | undefined;
+  /** The same for a topic that cannot be read, while the others can. */
+  incompleteSince: Date | undefined;
   /** Whether any fetch has returned. */
   fetched = false;
   /** Counts the messages that the source has not finished. */
@@ -30,7 +32,7 @@ export class Status {
   private state(): HealthState {
     if (this.stopped) return "stopped";
     if (!this.databaseAvailable) return "database_unavailable";
-    if (this.brokerUnavailableSince) return "broker_unavailable";
+    if (this.brokerUnavailableSince ?? this.incompleteSince) return "broker_unavailable";
     return this.fetched ? "running" : "starting";
   }
 }

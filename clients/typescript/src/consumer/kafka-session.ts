@@ -1,6 +1,7 @@
 import type { Admin, Consumer, EachBatchPayload } from "kafkajs";
 import { describe, SetupError } from "../errors";
 import { Intake } from "./kafka-intake";
+import type { Start } from "./kafka-start";
 import { Partition } from "./partition";
 import type { Reader } from "./source";
 import { sleep } from "./waiting";
@@ -16,12 +17,24 @@ interface Position {
   partition: number;
 }
 
+/** Connects a session with the one that follows it when the readable topics change. */
+interface Succession {
+  /** The assigned partitions, which the next session keeps if it receives them again. */
+  readonly partitions: Map<string, Partition>;
+  /** Aborts when the topics have changed. */
+  readonly outdated: AbortSignal;
+  /** Finds out whether they have, after a failure. */
+  diagnose(failure: unknown): Promise<unknown>;
+  readonly start: Start | undefined;
+}
+
 /**
  * One membership of a consumer group. Records are handed to the workers without waiting for their
  * outcome, so KafkaJS keeps sending heartbeats while a handler runs.
  */
 export class KafkaSession {
-  private readonly partitions = new Map<string, Partition>();
+  private readonly partitions: Map<string, Partition>;
+  private topics: string[] = [];
   private readonly crashed = new AbortController();
   private readonly intake: Intake;
   /** Undefined until the offsets of the latest assignment are known. */
@@ -36,13 +49,17 @@ export class KafkaSession {
     private readonly consumer: Consumer,
     private readonly admin: Admin,
     private readonly reader: Reader,
+    private readonly succession?: Succession,
   ) {
+    this.partitions = succession?.partitions ?? new Map<string, Partition>();
     this.intake = new Intake(reader, this.partitions, (error) => this.crashed.abort(error));
   }
 
-  async run(topics: (string | RegExp)[]): Promise<void> {
+  async run(topics: string[]): Promise<void> {
     const { admin, consumer, reader } = this;
     const crashed = this.crashed.signal;
+    const outdated = this.succession?.outdated ?? new AbortController().signal;
+    this.topics = topics;
     this.listen();
     try {
       await consumer.connect();
@@ -56,19 +73,23 @@ export class KafkaSession {
         eachBatch: (payload) => this.receive(payload),
       });
       do {
-        await sleep(COMMIT_INTERVAL_MS, reader.drained, crashed);
+        await sleep(COMMIT_INTERVAL_MS, reader.drained, crashed, outdated);
         if (crashed.aborted) throw explain(crashed.reason);
         this.intake.tick();
         await this.commit();
-      } while (!reader.drained.aborted);
+      } while (!reader.drained.aborted && !outdated.aborted);
       // Messages may have finished during the previous commit.
       await this.commit();
+    } catch (error) {
+      if (error instanceof SetupError) throw error;
+      await this.succession?.diagnose(error);
+      if (!outdated.aborted) throw error;
     } finally {
       this.isClosed = true;
       this.joins++;
       this.assignment = undefined;
       this.intake.reset();
-      for (const partition of this.partitions.values()) this.revoke(partition);
+      if (!outdated.aborted) for (const one of this.partitions.values()) this.revoke(one);
       await Promise.all([consumer.disconnect(), this.lookups.then(() => admin.disconnect())]);
     }
   }
@@ -119,6 +140,8 @@ export class KafkaSession {
     const topics = Object.keys(assignment);
     const all = topics.map((topic) => ({ topic }));
     consumer.pause(all);
+    const start = this.succession?.start;
+    if (start) await start.commit(admin, consumer, this.topics);
     const groups =
       topics.length > 0 ? await admin.fetchOffsets({ groupId: reader.consumer, topics }) : [];
     for (const { topic, partitions } of groups) {
@@ -130,6 +153,7 @@ export class KafkaSession {
         this.adopt({ topic, partition }, BigInt(committed), BigInt(low), BigInt(high));
       }
     }
+    if (join !== this.joins) return;
     this.assignment = assignment;
     consumer.resume(all);
   }
@@ -144,7 +168,12 @@ export class KafkaSession {
     state.committed = committed;
     if (isValid) state.skipTo(committed);
     this.retainedFrom(state, low);
-    if (committed < 0n || (isValid && committed >= low)) return;
+    if (committed < 0n) return;
+    if (isValid && committed >= low) {
+      // KafkaJS may have looked for the group's offset before its start was committed.
+      if (this.succession?.start) this.consumer.seek({ ...at, offset: String(committed) });
+      return;
+    }
     if (committed > high) {
       this.reader.logger.warn(
         `the group's offset ${committed} is beyond the end of partition ${nameOf(at)}, ` +

@@ -106,8 +106,9 @@ export class Maintenance<Tx> {
 
   /** A process that has not fetched cannot know that nothing waits. */
   private progress(): Progress | undefined {
-    const { fetched, brokerUnavailableSince, lag } = this.state.status;
+    const { fetched, brokerUnavailableSince, incompleteSince, lag } = this.state.status;
     if (!fetched) return undefined;
-    return { waitsSince: this.scheduler.oldest() ?? brokerUnavailableSince, waiting: lag?.() };
+    const waitsSince = this.scheduler.oldest() ?? brokerUnavailableSince ?? incompleteSince;
+    return { waitsSince, waiting: lag?.() };
   }
 }

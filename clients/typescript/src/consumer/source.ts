@@ -8,6 +8,8 @@ export interface Source {
   readonly kind?: "kafka" | "rabbitmq";
   /** What it reads, or would read with a broker. Empty if that is unknown. @internal */
   readonly topics?: readonly string[];
+  /** Where a new group starts at Kafka. @internal */
+  readonly start?: "beginning" | "now";
   /** The `NAME` of the URL `inbox:NAME`, which stands for no broker. @internal */
   readonly inbox?: string;
   /**
@@ -37,6 +39,8 @@ export interface Reader {
   readonly maxPending: number;
   /** Reports that a fetch has returned. `lag` counts the unfinished messages, if the source can. */
   fetched(lag?: () => number): void;
+  /** Reports whether some of the topics cannot be read. */
+  incomplete(isIncomplete: boolean): void;
   /** Reports records that the broker deleted unread. */
   lost(count: number): void;
   /** Whether the consumer holds less than `factor` times its limits. Default: 1. */
@@ -59,6 +63,8 @@ export interface BrokerDelivery {
   readonly positionTime?: number | undefined;
   /** Whether the broker may drop the message if it has to deliver it again. */
   readonly mustLeave?: boolean;
+  /** When it moves to the queue if it has not started, by `performance.now()`. */
+  readonly leavesAt?: number;
   /** Called once the message has an outcome or is deferred. */
   acknowledge(): void;
 }
