@@ -7,9 +7,11 @@ import commitsend.Inbox;
 import commitsend.InboxConsumer;
 import commitsend.JdbcUrl;
 import commitsend.KafkaSource;
+import commitsend.Message;
 import commitsend.MessageHandler;
 import commitsend.OnDead;
 import commitsend.OnUnknownType;
+import commitsend.Outbox;
 import commitsend.PermanentException;
 import commitsend.RabbitMqSource;
 import commitsend.ReceivedMessage;
@@ -167,9 +169,13 @@ final class Driver {
     if (url.startsWith("amqp")) {
       return RabbitMqSource.of(url, System.getenv("SOURCE"));
     }
-    return KafkaSource.of(url, System.getenv().getOrDefault("SOURCE", ""))
-        .withProperty("session.timeout.ms", 6000)
-        .withProperty("heartbeat.interval.ms", 500);
+    KafkaSource kafka =
+        KafkaSource.of(url, System.getenv().getOrDefault("SOURCE", "").split(","))
+            .withProperty("session.timeout.ms", 6000)
+            .withProperty("heartbeat.interval.ms", 500);
+    return "now".equals(System.getenv("START"))
+        ? kafka.withProperty("auto.offset.reset", "latest")
+        : kafka;
   }
 
   private static void handle(MessageHandler begin, List<ReceivedMessage> messages, Connection tx)
@@ -177,7 +183,7 @@ final class Driver {
     announce(messages);
     for (ReceivedMessage message : messages) {
       begin.handle(message, tx);
-      act(apply(message, tx), tx);
+      act(apply(message, tx), message, tx);
     }
   }
 
@@ -187,14 +193,14 @@ final class Driver {
     for (ReceivedMessage message : messages) {
       begin.handle(message, null);
       if (TRANSACTION.equals("none")) {
-        act(applyInAutoCommit(message), null);
+        act(applyInAutoCommit(message), message, null);
       }
     }
     if (TRANSACTION.equals("closing")) {
       delivery.transaction(
           tx -> {
             for (ReceivedMessage message : messages) {
-              act(apply(message, tx), tx);
+              act(apply(message, tx), message, tx);
             }
           });
     }
@@ -235,7 +241,8 @@ final class Driver {
     }
   }
 
-  private static void act(String returned, Connection tx) throws Exception {
+  private static void act(String returned, ReceivedMessage message, Connection tx)
+      throws Exception {
     String[] result = returned.split(" ", 2);
     switch (result[0]) {
       case "ok" -> {}
@@ -244,6 +251,13 @@ final class Driver {
       case "unavailable" -> throw new UnavailableException("the scenario asked for an outage");
       case "retry-after" ->
           throw new RetryAfterException(Duration.ofMillis((long) Double.parseDouble(result[1])));
+      case "follow-up" ->
+          new Outbox()
+              .enqueue(
+                  tx,
+                  Message.rawJson("follow-up", "{\"follows\": true}")
+                      .key("follow-up")
+                      .headers(message.headers()));
       case "swallow" -> swallowError(tx);
       case "mistake" -> bindTooManyArguments(tx);
       case "sql" -> execute(tx, result[1]);
