@@ -10,7 +10,7 @@ public enum ConsumerHealth {
   RUNNING,
   /** It is waiting for the database. */
   DATABASE_UNAVAILABLE,
-  /** It is waiting for the broker. */
+  /** It is waiting for the broker, or for one of its topics. */
   BROKER_UNAVAILABLE,
   /** It was closed, or an error stopped it. */
   STOPPED;

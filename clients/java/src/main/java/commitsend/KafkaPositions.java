@@ -5,9 +5,12 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
+import java.util.Objects;
+import java.util.stream.Collectors;
 import org.apache.kafka.clients.consumer.Consumer;
 import org.apache.kafka.clients.consumer.InvalidOffsetException;
 import org.apache.kafka.clients.consumer.LogTruncationException;
+import org.apache.kafka.clients.consumer.NoOffsetForPartitionException;
 import org.apache.kafka.clients.consumer.OffsetOutOfRangeException;
 import org.apache.kafka.common.TopicPartition;
 
@@ -19,20 +22,30 @@ final class KafkaPositions {
   private static final Duration TIMEOUT = Duration.ofSeconds(10);
   private static final String BY_DURATION = "by_duration:";
 
+  final KafkaStart start;
   private final State state;
   private final String policy;
 
-  KafkaPositions(State state, String policy) {
+  KafkaPositions(State state, String policy, List<String> topics) {
     this.state = state;
     this.policy = policy.trim().toLowerCase(Locale.ROOT);
     if (!this.policy.matches("earliest|latest|none|" + BY_DURATION + ".+")) {
       throw new IllegalArgumentException(
           "auto.offset.reset must be earliest, latest, none or by_duration:DURATION");
     }
+    Duration age =
+        this.policy.startsWith(BY_DURATION)
+            ? Duration.parse(this.policy.substring(BY_DURATION.length()))
+            : null;
+    start = new KafkaStart(topics, age == null && !this.policy.equals("latest"), age);
   }
 
   /** Gives a position to the partitions that have none, or one that the broker rejected. */
   void repair(Consumer<?, ?> client, InvalidOffsetException error) {
+    if (start.decide(client)) {
+      // The next poll reads the offsets that this has committed.
+      return;
+    }
     Map<TopicPartition, Long> offsets = new HashMap<>();
     if (error instanceof LogTruncationException truncated) {
       truncated.divergentOffsets().forEach((name, offset) -> offsets.put(name, offset.offset()));
@@ -48,31 +61,30 @@ final class KafkaPositions {
     offsets.forEach(client::seek);
     for (TopicPartition name : error.partitions()) {
       if (!offsets.containsKey(name)) {
-        if (policy.equals("none")) {
+        if (policy.equals("none") && !isAdded(client, name, error)) {
           throw error;
         }
         if (error instanceof OffsetOutOfRangeException) {
-          state.settings.warn("partition " + name + " restarts at \"" + policy + "\"", error);
+          // The topic was created again or has lost its end, so its records may be unread.
+          state.settings.warn("partition " + name + " restarts at its beginning", error);
+          client.seekToBeginning(List.of(name));
+        } else {
+          start.seek(client, name);
         }
-        reset(client, name);
       }
     }
   }
 
-  private void reset(Consumer<?, ?> client, TopicPartition name) {
-    if (policy.equals("earliest")) {
-      client.seekToBeginning(List.of(name));
-      return;
+  /** Returns whether the group has offsets for the topic, but not for this partition. */
+  private static boolean isAdded(
+      Consumer<?, ?> client, TopicPartition name, InvalidOffsetException error) {
+    if (!(error instanceof NoOffsetForPartitionException)) {
+      return false;
     }
-    if (policy.startsWith(BY_DURATION)) {
-      long age = Duration.parse(policy.substring(BY_DURATION.length())).toMillis();
-      long since = Math.max(0, System.currentTimeMillis() - age);
-      var first = client.offsetsForTimes(Map.of(name, since), TIMEOUT).get(name);
-      if (first != null) {
-        client.seek(name, first.offset());
-        return;
-      }
-    }
-    client.seekToEnd(List.of(name));
+    var siblings =
+        client.partitionsFor(name.topic(), TIMEOUT).stream()
+            .map(info -> new TopicPartition(name.topic(), info.partition()))
+            .collect(Collectors.toSet());
+    return client.committed(siblings, TIMEOUT).values().stream().anyMatch(Objects::nonNull);
   }
 }

@@ -26,6 +26,7 @@ import org.apache.kafka.common.errors.FencedInstanceIdException;
 import org.apache.kafka.common.errors.InvalidSessionTimeoutException;
 import org.apache.kafka.common.errors.InvalidTopicException;
 import org.apache.kafka.common.errors.TimeoutException;
+import org.apache.kafka.common.errors.TopicAuthorizationException;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 
 /** Polls Kafka on one thread, and commits offsets up to the first unfinished record. */
@@ -40,14 +41,25 @@ final class KafkaReader implements ConsumerRebalanceListener {
   /** The client retries without end, so only its silence shows that no broker is reachable. */
   private static final Duration SILENCE = Duration.ofSeconds(15);
 
+  /** The group has gone on without a member whose rebalance takes this long. */
+  private static final Duration REBALANCE_MAX = Duration.ofMinutes(5);
+
+  /** The client's default would leave an added partition unread for up to 5 minutes. */
+  private static final int METADATA_AGE_MILLIS = 10_000;
+
   /** The limit on the size of unfinished records. */
   private static final long MAX_BYTES = 64L << 20;
 
   private final State state;
   private final Map<String, Object> properties;
-  private final List<String> topics;
+  private final KafkaTopics topics;
   private final KafkaPositions positions;
   private final Map<TopicPartition, Partition> partitions = new HashMap<>();
+
+  /** A rebalance revokes every partition first. These may come back, so their jobs continue. */
+  private final Map<TopicPartition, Partition> revoked = new HashMap<>();
+
+  private long revokedAt;
   private KafkaConsumer<byte[], byte[]> client;
   private long lastCommit = System.nanoTime();
   private boolean joined;
@@ -58,12 +70,13 @@ final class KafkaReader implements ConsumerRebalanceListener {
 
   KafkaReader(State state, Map<String, Object> properties, List<String> topics) {
     this.state = state;
-    this.topics = topics;
+    this.topics = new KafkaTopics(topics, state.settings);
     this.properties = new HashMap<>(properties);
     this.properties.put("group.id", state.settings.inbox().consumer);
     this.properties.put("enable.auto.commit", "false");
-    positions = new KafkaPositions(state, properties.get("auto.offset.reset").toString());
+    positions = new KafkaPositions(state, properties.get("auto.offset.reset").toString(), topics);
     this.properties.put("auto.offset.reset", "none");
+    this.properties.putIfAbsent("metadata.max.age.ms", METADATA_AGE_MILLIS);
     // One poll can exceed maxPending by this many records.
     int perPoll = Math.max(1, Math.min(500, state.settings.maxPending() / 4));
     this.properties.putIfAbsent("max.poll.records", perPoll);
@@ -104,49 +117,109 @@ final class KafkaReader implements ConsumerRebalanceListener {
       joined = false;
       lastResponse = System.nanoTime();
       Metric responseCount = responseCount();
-      client.subscribe(topics, this);
       while (!state.stop.isSet()) {
         try {
-          submit(client.poll(paused ? POLL_WHILE_PAUSED : POLL));
+          if (subscribe()) {
+            submit(client.poll(paused ? POLL_WHILE_PAUSED : POLL));
+          } else {
+            Thread.sleep(POLL.toMillis());
+          }
           applyBackpressure();
           if (System.nanoTime() - lastCommit >= COMMIT_INTERVAL_NANOS) {
             lastCommit = System.nanoTime();
             measureBacklog();
             commitAsync();
             detectSilence(responseCount);
+            if (silent || lastCommit - revokedAt > REBALANCE_MAX.toNanos()) {
+              cancelRevoked();
+            }
           }
         } catch (InvalidOffsetException e) {
           positions.repair(client, e);
+        } catch (TopicAuthorizationException e) {
+          topics.deny(e.unauthorizedTopics(), e);
+          applyBackpressure();
         }
       }
       state.workers.drain();
     } finally {
       onPartitionsRevoked(List.copyOf(partitions.keySet()));
+      cancelRevoked();
       client.close(COMMIT_TIMEOUT);
     }
   }
 
+  /** Follows the topics that come and go. Returns false while there is none to read. */
+  private boolean subscribe() {
+    if (topics.check(client)) {
+      positions.start.noteMissing(topics.missing());
+    }
+    Set<String> present = topics.present();
+    if (present.isEmpty() && !client.subscription().isEmpty()) {
+      client.unsubscribe();
+      cancelRevoked();
+    } else if (!present.equals(client.subscription())) {
+      client.subscribe(present, this);
+    }
+    if (!topics.areAllReadable()) {
+      state.sourceIncomplete();
+    }
+    if (present.isEmpty()) {
+      state.sourceFetched();
+    }
+    return !present.isEmpty();
+  }
+
   @Override
   public void onPartitionsAssigned(Collection<TopicPartition> assigned) {
-    assigned.forEach(name -> partitions.putIfAbsent(name, new Partition()));
+    for (TopicPartition name : assigned) {
+      Partition kept = revoked.remove(name);
+      if (kept != null && kept.next() >= 0) {
+        client.seek(name, kept.next());
+      }
+      partitions.putIfAbsent(name, kept != null ? kept : new Partition());
+    }
+    cancelRevoked();
+    positions.start.decide(client);
     joined = true;
-    state.sourceAvailable();
+    reportAvailable();
+  }
+
+  private void cancelRevoked() {
+    revoked.values().forEach(state.scheduler::cancel);
+    revoked.clear();
+  }
+
+  private void reportAvailable() {
+    if (topics.areAllReadable()) {
+      state.sourceAvailable();
+    }
   }
 
   /**
    * Does not wait for running handlers: the next owner's claim waits for their transactions, and
-   * those without one are cancelled.
+   * those without one are cancelled if the next assignment lacks their partition.
    */
   @Override
-  public void onPartitionsRevoked(Collection<TopicPartition> revoked) {
+  public void onPartitionsRevoked(Collection<TopicPartition> names) {
     var offsets = new HashMap<TopicPartition, OffsetAndMetadata>();
-    for (TopicPartition name : revoked) {
-      long offset = partitions.containsKey(name) ? partitions.get(name).committable() : -1;
-      if (offset >= 0) {
-        offsets.put(name, new OffsetAndMetadata(offset));
+    revokedAt = System.nanoTime();
+    for (TopicPartition name : names) {
+      Partition partition = partitions.remove(name);
+      if (partition == null) {
+        continue;
+      }
+      if (topics.missing().contains(name.topic())) {
+        // Its offsets would not apply to a new topic of this name.
+        state.scheduler.cancel(partition);
+        continue;
+      }
+      revoked.put(name, partition);
+      partition.committed = -1;
+      if (partition.committable() >= 0 && topics.isReadable(name.topic())) {
+        offsets.put(name, positions.start.commitOf(partition.committable()));
       }
     }
-    onPartitionsLost(revoked);
     try {
       if (!offsets.isEmpty()) {
         client.commitSync(offsets, COMMIT_TIMEOUT);
@@ -159,6 +232,7 @@ final class KafkaReader implements ConsumerRebalanceListener {
   @Override
   public void onPartitionsLost(Collection<TopicPartition> lost) {
     lost.forEach(name -> state.scheduler.cancel(partitions.remove(name)));
+    cancelRevoked();
   }
 
   private void submit(ConsumerRecords<byte[], byte[]> records) {
@@ -214,13 +288,16 @@ final class KafkaReader implements ConsumerRebalanceListener {
     partitions.forEach(
         (name, own) -> {
           boolean pauses =
-              exceedsShare(own.size(), records, limit)
+              topics.mustWait(name.topic())
+                  || exceedsShare(own.size(), records, limit)
                   || exceedsShare(own.bytes(), bytes, MAX_BYTES);
           (pauses ? full : open).add(name);
         });
     client.pause(full);
     client.resume(open);
-    paused = !full.isEmpty() && !state.scheduler.isSuspended();
+    paused =
+        full.stream().anyMatch(name -> topics.isReadable(name.topic()))
+            && !state.scheduler.isSuspended();
   }
 
   /** A hot key pauses only its own partition, until the buffer holds twice its limit. */
@@ -247,7 +324,7 @@ final class KafkaReader implements ConsumerRebalanceListener {
       lastResponse = System.nanoTime();
       silent = false;
       if (joined) {
-        state.sourceAvailable();
+        reportAvailable();
       }
     } else if (!silent && System.nanoTime() - lastResponse > SILENCE.toNanos()) {
       silent = true;
@@ -261,9 +338,9 @@ final class KafkaReader implements ConsumerRebalanceListener {
     partitions.forEach(
         (name, partition) -> {
           long offset = partition.committable();
-          if (offset >= 0 && offset != partition.committed) {
+          if (offset >= 0 && offset != partition.committed && topics.isReadable(name.topic())) {
             partition.committed = offset;
-            offsets.put(name, new OffsetAndMetadata(offset));
+            offsets.put(name, positions.start.commitOf(offset));
             changed.add(partition);
           }
         });
@@ -280,8 +357,11 @@ final class KafkaReader implements ConsumerRebalanceListener {
 
   private void measureBacklog() {
     long total = 0;
-    boolean known = joined && !silent;
+    boolean known = joined && !silent && revoked.isEmpty();
     for (var partition : partitions.entrySet()) {
+      if (!topics.isReadable(partition.getKey().topic())) {
+        continue;
+      }
       OptionalLong unread = client.currentLag(partition.getKey());
       known &= unread.isPresent();
       if (unread.isPresent()) {
@@ -289,7 +369,7 @@ final class KafkaReader implements ConsumerRebalanceListener {
         followPosition(partition.getKey(), partition.getValue());
       }
     }
-    state.waiting = known && !partitions.isEmpty() ? total : null;
+    state.waiting = known && !partitions.isEmpty() && topics.areAllReadable() ? total : null;
     if (known && total == 0) {
       state.sourceFetched();
     }
@@ -320,6 +400,11 @@ final class KafkaReader implements ConsumerRebalanceListener {
       unfinished.add(record);
       bytes += record.size();
       next = record.offset + 1;
+    }
+
+    /** Returns the offset of the next record to fetch, or -1. */
+    synchronized long next() {
+      return next;
     }
 
     synchronized void advance(long position) {

@@ -110,11 +110,16 @@ final class State {
   }
 
   void sourceUnavailable(String problem) {
+    sourceIncomplete();
+    settings.warn(problem);
+  }
+
+  /** The source cannot read all that it should, and has logged why. */
+  void sourceIncomplete() {
     if (unreadableSince == null) {
       unreadableSince = Instant.now();
     }
     waiting = null;
-    settings.warn(problem);
   }
 
   /** Logs a broker error, and waits until the source may subscribe again. */

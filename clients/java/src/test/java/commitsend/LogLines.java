@@ -21,6 +21,10 @@ final class LogLines extends Handler implements AutoCloseable {
     return lines.stream().anyMatch(line -> line.contains(text));
   }
 
+  long count(String text) {
+    return lines.stream().filter(line -> line.contains(text)).count();
+  }
+
   @Override
   public void publish(LogRecord line) {
     if (line.getMessage().contains(consumer)) {
