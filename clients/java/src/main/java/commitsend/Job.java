@@ -28,6 +28,8 @@ final class Job {
   /** The bytes of a job from the queue. */
   final long size;
 
+  final long receivedNanos = System.nanoTime();
+
   private final Runnable acknowledge;
   private String reference;
 

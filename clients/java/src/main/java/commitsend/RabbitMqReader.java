@@ -45,6 +45,14 @@ final class RabbitMqReader {
   /** A quorum queue drops a message at its delivery limit, which is 20 by default. */
   private static final int DELIVERIES_BEFORE_DEFERRAL = 5;
 
+  /**
+   * The broker closes the channel when any delivery outlasts its consumer timeout, by default 30
+   * minutes, which would cancel the running handlers. So waiting messages move to the queue first.
+   */
+  private static final long WAIT_NANOS_MAX = TimeUnit.MINUTES.toNanos(5);
+
+  private static final long WAIT_CHECK_NANOS = TimeUnit.SECONDS.toNanos(10);
+
   /** After this long without a delivery, the queue is empty or this consumer is the standby. */
   private static final long QUIET_NANOS = TimeUnit.SECONDS.toNanos(1);
 
@@ -123,6 +131,7 @@ final class RabbitMqReader {
           queue, false, (tag, delivery) -> deliveries.add(delivery), tag -> cancelled.set(true));
       state.sourceAvailable();
       long subscribed = System.nanoTime();
+      long checked = subscribed;
       // Messages held during a pause would reach the consumer timeout, and then the delivery limit.
       while (!state.stop.isSet() && !state.scheduler.isSuspendedAndIdle()) {
         if (!channel.isOpen()) {
@@ -130,6 +139,10 @@ final class RabbitMqReader {
         }
         if (cancelled.get()) {
           throw new IOException("the broker cancelled the subscription");
+        }
+        if (System.nanoTime() - checked > WAIT_CHECK_NANOS) {
+          checked = System.nanoTime();
+          state.scheduler.moveToQueueAfter(WAIT_NANOS_MAX);
         }
         Delivery first = deliveries.poll(POLL_MILLIS, TimeUnit.MILLISECONDS);
         if (first != null) {

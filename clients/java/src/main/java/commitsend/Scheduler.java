@@ -116,6 +116,17 @@ final class Scheduler {
     changed();
   }
 
+  /** Sends the jobs that have waited in memory for this long to the queue, with their lanes. */
+  synchronized void moveToQueueAfter(long nanos) {
+    long now = System.nanoTime();
+    for (Lane lane : lanes.values()) {
+      if (!lane.deferred
+          && lane.jobs.stream().anyMatch(job -> !job.running && now - job.receivedNanos > nanos)) {
+        lane.moveToQueue();
+      }
+    }
+  }
+
   /** Drops the queue's jobs that have waited too long, and all at a shutdown or a lost lease. */
   synchronized void giveBack() {
     boolean lost = isLeaseOlderThan(LEASE_NANOS);

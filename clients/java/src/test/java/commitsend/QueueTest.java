@@ -21,6 +21,7 @@ import java.util.UUID;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.LinkedBlockingQueue;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
@@ -170,6 +171,27 @@ class QueueTest {
     ConsumerDatabase other = bystander();
     var rows = other.query(tx -> other.functions.fetch(tx, Set.of(), 1));
     assertEquals("slow1", Envelope.text(rows.get(0).message().payload));
+  }
+
+  @Test
+  void messagesThatWaitTooLongAreAcknowledgedThroughTheQueue() throws Exception {
+    use(Server.POSTGRES);
+    var slow = new CompletableFuture<Void>();
+    var later = new CompletableFuture<Void>();
+    MessageHandler handler =
+        (message, tx) -> {
+          record(List.of(message));
+          (message.json(Integer.class) == 0 ? slow : later).get();
+        };
+    try (var consumer = source.builder(inbox).start(handler)) {
+      var acknowledged = Stream.of("0", "1", "2").map(n -> source.send("k", n)).toList();
+      assertEquals("0#1", calls.take());
+      consumer.state.scheduler.moveToQueueAfter(0);
+      slow.complete(null);
+      acknowledged.forEach(CompletableFuture::join);
+      later.complete(null);
+      assertEquals(List.of("1#1", "2#1"), List.of(calls.take(), calls.take()));
+    }
   }
 
   @Test
