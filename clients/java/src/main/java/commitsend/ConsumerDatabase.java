@@ -12,6 +12,7 @@ import java.util.concurrent.atomic.AtomicReference;
 
 /** Runs a consumer's transactions, and probes whether the database is available. */
 final class ConsumerDatabase {
+  private static final String TOO_MANY_CONNECTIONS = "53300";
   private static final Duration SLOW_PROBE = Duration.ofSeconds(1);
   private static final Duration PROBE_TIMEOUT = Duration.ofSeconds(10);
 
@@ -29,6 +30,7 @@ final class ConsumerDatabase {
   /** The database itself is unavailable, and not only the pool exhausted. */
   private final AtomicBoolean inOutage = new AtomicBoolean();
 
+  private final AtomicBoolean reportedSeparateWork = new AtomicBoolean();
   private volatile boolean behindPooler;
   private volatile boolean lowersIsolation;
   private volatile String warning;
@@ -53,6 +55,11 @@ final class ConsumerDatabase {
     pool.beginWait();
     try {
       settings.inbox().transactions.run(prepared);
+    } catch (Exception e) {
+      if (Errors.sqlStates(e).anyMatch(TOO_MANY_CONNECTIONS::equals)) {
+        Listener.giveWay(settings);
+      }
+      throw e;
     } finally {
       pool.endWait();
     }
@@ -128,6 +135,16 @@ final class ConsumerDatabase {
       }
     } catch (SQLException e) {
       settings.warn("cannot close a connection", e);
+    }
+  }
+
+  /** Warns once that a handler has called a service which left its transaction. */
+  void reportSeparateWork() {
+    if (reportedSeparateWork.compareAndSet(false, true)) {
+      settings.warn(
+          "a handler has called a service that does not join the message's transaction, so a retry"
+              + " repeats that service's writes. Hint: unless that is intended, remove REQUIRES_NEW"
+              + " or NOT_SUPPORTED, and use the inbox's transaction manager");
     }
   }
 

@@ -18,6 +18,7 @@ final class Failures {
   private final Throttle outageLog = new Throttle();
   private final Throttle conflictLog = new Throttle();
   private final Throttle unknownTypeLog = new Throttle();
+  private final Once unknownTypes = new Once();
   private final Throttle longDelayLog = new Throttle();
   private final Throttle invalidDelayLog = new Throttle();
 
@@ -37,6 +38,9 @@ final class Failures {
     suspectCommit(attempt, failure);
     int size = attempt.jobs.size();
     Duration age = Duration.between(attempt.jobs.get(0).envelope.boundedTime(), Instant.now());
+    if (unknownType && size == 1) {
+      explainUnknownType(attempt.jobs.get(0));
+    }
     if (Errors.isPostponement(decision)) {
       postpone(attempt, failure, delay(attempt, decision));
     } else if (unknownType && size > 1) {
@@ -65,6 +69,16 @@ final class Failures {
     }
   }
 
+  /** Release 1.1.0 dead-lettered such a message, so a program may not expect the wait. */
+  private void explainUnknownType(Job job) {
+    String type = settings.received(job).type();
+    if (!settings.onUnknownTypeChosen() && unknownTypes.add(type)) {
+      settings.warn(
+          "event type \"%s\" has no handler, so its key waits while the message is retried. Hint: ignore the type, or set onUnknownType to DEAD_LETTER, or to RETRY to keep this behaviour"
+              .formatted(type));
+    }
+  }
+
   /** A message is not to blame for a conflict, which must therefore not dead-letter it. */
   private boolean isConflictAtLastAttempt(Attempt attempt) {
     return attempt.jobs.get(0).attempt() >= settings.maxAttempts()
@@ -83,17 +97,18 @@ final class Failures {
 
   private void suspectCommit(Attempt attempt, Deferral failure) {
     boolean possible = failure.ticket() != null && !attempt.transaction.verified;
-    // The verdict for a job from the queue is the same if it only waits behind another message.
-    Deferral suspected =
-        attempt.jobs.get(0).deferred() && database.functions.hasQueue
-            ? failure.withoutAttempt(Duration.ZERO)
-            : failure;
+    Deferral suspected = database.functions.afterSuspectedCommit(attempt.jobs.get(0), failure);
     attempt.handled.forEach(job -> job.suspectedCommit = possible ? suspected : null);
+  }
+
+  /** Returns the size of the largest batch that the jobs of a failed batch may join. */
+  static int limitAfterSplit(int size) {
+    return Math.max(1, size / 2);
   }
 
   private static void split(List<Job> jobs) {
     for (Job job : jobs) {
-      job.limit = (jobs.size() + 1) / 2;
+      job.limit = limitAfterSplit(jobs.size());
       job.split = true;
     }
   }
@@ -129,18 +144,7 @@ final class Failures {
   /** Lets the messages wait without using an attempt. */
   private void postpone(Attempt attempt, Deferral failure, Duration delay) {
     settings.metrics().add(Count.POSTPONED, attempt.handled.size());
-    if (database.functions.hasQueue) {
-      Deferral wait = failure.withoutAttempt(delay);
-      attempt.handled.forEach(job -> job.deferral = wait);
-      return;
-    }
-    for (Job job : attempt.jobs) {
-      if (delay == null) {
-        job.awaitDependency();
-      } else {
-        job.pause = delay;
-      }
-    }
+    database.functions.postpone(attempt, failure, delay);
   }
 
   private static String describe(Attempt attempt) {

@@ -24,6 +24,8 @@ final class HandlerCall implements Delivery {
   /** Completes when the transaction has ended, with its error or null. */
   private final CompletableFuture<Throwable> closed = new CompletableFuture<>();
 
+  private volatile List<ReceivedMessage> handled = List.of();
+
   HandlerCall(Closer closer) {
     this.closer = closer;
   }
@@ -31,9 +33,12 @@ final class HandlerCall implements Delivery {
   /** Throws the handler's error, or else that of its transaction. */
   void run(BatchDeliveryHandler handler, List<ReceivedMessage> messages) throws Exception {
     Throwable failure;
+    handled = List.copyOf(messages);
+    Runnable leaveScope = Handled.enter(messages);
     try {
       handler.handle(messages, this);
     } finally {
+      leaveScope.run();
       // Another thread may still be in the transaction.
       failure = used.getAndSet(true) ? closed.join() : null;
     }
@@ -54,6 +59,8 @@ final class HandlerCall implements Delivery {
           "the closing transaction was already opened, or its handler has returned. Hint: call"
               + " transaction once, before the handler returns");
     }
+    // This may be another thread than the handler's.
+    Runnable leaveScope = Handled.enter(handled);
     try {
       if (!beganInTransaction && SpringHooks.INSTANCE.isInTransaction()) {
         // The message would be acknowledged, although the outer transaction can still roll back.
@@ -69,6 +76,8 @@ final class HandlerCall implements Delivery {
     } catch (Throwable e) {
       closed.complete(e);
       throw e;
+    } finally {
+      leaveScope.run();
     }
   }
 }

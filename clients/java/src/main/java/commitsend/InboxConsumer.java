@@ -77,7 +77,7 @@ public final class InboxConsumer implements AutoCloseable {
   /** In a test's scope, it subscribes to the test's outbox and connects to nothing. */
   private void start(Source source) {
     if (state.settings.inbox().transactions instanceof JdbcTransactions
-        && SpringHooks.INSTANCE.isCreatingBean()) {
+        && SpringHooks.INSTANCE.isCalledByContext()) {
       state.settings.warn(
           "Spring's repositories and @Transactional methods do not join its transactions, so a"
               + " retry repeats their writes. Hint: create the Inbox from the TransactionRunner"
@@ -123,7 +123,11 @@ public final class InboxConsumer implements AutoCloseable {
     private Duration shutdownTimeout = Duration.ofSeconds(10);
     private Duration retention;
     private OnDead onDead = OnDead.SKIP;
-    private OnUnknownType onUnknownType = OnUnknownType.RETRY;
+
+    /** Null until the application chooses. */
+    private OnUnknownType onUnknownType;
+
+    private OnInexactNumber onInexactNumber = OnInexactNumber.WARN;
     private Consumer<DeadLetter> onDeadLetter = letter -> {};
 
     /** A {@code MeterRegistry}, whose class may be absent, or null. */
@@ -253,6 +257,12 @@ public final class InboxConsumer implements AutoCloseable {
     /** Sets what happens to a message whose event type has no handler. The default is to retry. */
     public Builder onUnknownType(OnUnknownType onUnknownType) {
       this.onUnknownType = Objects.requireNonNull(onUnknownType, "onUnknownType");
+      return this;
+    }
+
+    /** Sets what happens to a number that a payload's class cannot hold. The default is to warn. */
+    public Builder onInexactNumber(OnInexactNumber onInexactNumber) {
+      this.onInexactNumber = Objects.requireNonNull(onInexactNumber, "onInexactNumber");
       return this;
     }
 
@@ -387,7 +397,9 @@ public final class InboxConsumer implements AutoCloseable {
               shutdownTimeout,
               retention,
               onDead,
-              onUnknownType,
+              Objects.requireNonNullElse(onUnknownType, OnUnknownType.RETRY),
+              onUnknownType != null,
+              new NumberCheck(onInexactNumber),
               onDeadLetter,
               instance != null ? instance : hostName(),
               idHeader,

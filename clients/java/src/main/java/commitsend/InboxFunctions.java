@@ -14,9 +14,13 @@ import java.util.Objects;
 import java.util.Set;
 import java.util.UUID;
 import java.util.function.IntUnaryOperator;
+import java.util.function.Supplier;
 import java.util.stream.Collectors;
 
-/** Calls the SQL functions that make a consumer's decisions, or MySQL's procedures for them. */
+/**
+ * Calls the SQL functions that make a consumer's decisions, or MySQL's procedures for them. It is
+ * the only class that knows what an older schema lacks.
+ */
 final class InboxFunctions {
   /** The topic is part of an index, whose entries have a limited size. */
   private static final int TOPIC_MAX = 255;
@@ -110,6 +114,33 @@ final class InboxFunctions {
     consumer = settings.inbox().consumer;
   }
 
+  /**
+   * Learns what the schema has. On an older one, the consumer stops if it cannot work, or warns.
+   */
+  void adaptToSchema(State state) throws SQLException {
+    ConsumerDatabase database = state.database;
+    hasQueue = database.canCall(tx -> fetch(tx, Set.of(), 0));
+    hasRuns =
+        hasQueue && database.canCall(tx -> fetchWith(tx, FETCH_LANES, consumer, run, "", 0, 1));
+    if (hasQueue) {
+      database.checkIsolation();
+    }
+    if (hasRuns) {
+      return;
+    }
+    String problem =
+        (hasQueue ? "inbox_fetch_lanes" : "inbox_fetch")
+            + " is missing from the schema, or this login may not call it";
+    String hint = ". Hint: run outbox migrate, then restart the consumer";
+    if (!settings.transactional() || !hasQueue && !state.hasBroker) {
+      state.stop.fail(new IllegalStateException(problem + hint));
+    } else if (hasQueue) {
+      settings.warn(problem + ", so a restart can count against a message" + hint);
+    } else {
+      settings.warn(problem + ", so many failing keys can stall the others" + hint);
+    }
+  }
+
   /** Fails unless a message could be applied now. Returns a warning, or null. */
   String check(Connection tx) throws SQLException {
     return value(tx, CHECK, consumer);
@@ -135,9 +166,12 @@ final class InboxFunctions {
         value(tx, PEEK, consumer, references(tx, jobs), first.attempts, first.recorded));
   }
 
-  /** Returns a digit for each job, which is 1 if its key's messages in the queue can run. */
+  /**
+   * Returns a digit for each job, which is 1 if its key's messages in the queue can run. Returns
+   * null if the schema cannot tell.
+   */
   String draining(Connection tx, List<Job> jobs) throws SQLException {
-    return value(tx, DRAINING, consumer, references(tx, jobs));
+    return hasRuns ? value(tx, DRAINING, consumer, references(tx, jobs)) : null;
   }
 
   Claim claim(Connection tx, List<Job> jobs) throws SQLException {
@@ -161,6 +195,33 @@ final class InboxFunctions {
       boolean ended = "22P02".equals(e.getSQLState()) && e.getMessage().contains(ENDED);
       throw ended ? new SQLException(ENDED, "2D000") : e;
     }
+  }
+
+  /** Returns what to store if a failed attempt of this job turns out to have committed. */
+  Deferral afterSuspectedCommit(Job job, Deferral failure) {
+    // The verdict for a job from the queue is the same if it only waits behind another message.
+    return job.deferred() && hasQueue ? failure.withoutAttempt(Duration.ZERO) : failure;
+  }
+
+  /** Lets an attempt's jobs wait without using an attempt. A null delay grows with the outage. */
+  void postpone(Attempt attempt, Deferral failure, Duration delay) {
+    if (hasQueue) {
+      Deferral wait = failure.withoutAttempt(delay);
+      attempt.handled.forEach(job -> job.deferral = wait);
+      return;
+    }
+    for (Job job : attempt.jobs) {
+      if (delay == null) {
+        job.awaitDependency();
+      } else {
+        job.pause = delay;
+      }
+    }
+  }
+
+  /** Returns whether one transaction may pass several jobs of a lane to {@link #defer}. */
+  boolean defersTogether(Connection tx) throws SQLException {
+    return hasRuns && !MySql.is(tx);
   }
 
   /** With {@code ascii}, the dead letter's text suits a database with any encoding. */
@@ -205,6 +266,9 @@ final class InboxFunctions {
 
   /** Stores the type and the stack trace of a job that {@link #defer} has stored with an error. */
   void recordFailure(Connection tx, Job job, boolean ascii) throws SQLException {
+    if (!hasRuns) {
+      return;
+    }
     String id = job.envelope.id.toString().replace("-", "");
     String type = clean(Activity.typeOf(job.envelope), Integer.MAX_VALUE, storable(ascii));
     String trace =
@@ -220,18 +284,41 @@ final class InboxFunctions {
   /** Like {@link #fetch}, with a limit for each lane if the schema supports that. */
   List<QueueRow> fetchLanes(Connection tx, Set<String> held, int maxRows, int laneRows)
       throws SQLException {
+    if (!hasQueue) {
+      return maxRows == 0 ? List.of() : call(tx, DUE, InboxFunctions::readQueueRows, consumer);
+    }
     return hasRuns
         ? fetchWith(tx, FETCH_LANES, consumer, run, String.join("", held), maxRows, laneRows)
         : fetch(tx, held, maxRows);
   }
 
-  /** Fails unless {@link #hasRuns} may be set. */
-  List<QueueRow> probeRuns(Connection tx) throws SQLException {
-    return fetchWith(tx, FETCH_LANES, consumer, run, "", 0, 1);
+  /** Returns the size of the largest batch that a fetched row may join. */
+  int batchLimit(QueueRow row) {
+    return row.attempts() > 0 || row.alone() || !hasQueue ? 1 : Integer.MAX_VALUE;
   }
 
-  List<QueueRow> due(Connection tx) throws SQLException {
-    return call(tx, DUE, InboxFunctions::readQueueRows, consumer);
+  /** Returns whether a fetch with this result should be followed by another at once. */
+  boolean mayHaveMore(int asked, int returned) {
+    return hasQueue && returned * 4 >= asked;
+  }
+
+  /** Gives back the fetched jobs that have waited too long, if a lease keeps them from others. */
+  void giveBack(Scheduler scheduler) {
+    if (hasQueue) {
+      scheduler.giveBack();
+    }
+  }
+
+  /** Starts a listener, if the relay's appends send notifications. */
+  void listen(Runnable start) {
+    if (hasRuns) {
+      start.run();
+    }
+  }
+
+  /** Returns whether {@link #heartbeat} can record this event. */
+  boolean acceptsEvent(String event) {
+    return hasRuns || !event.equals("stopping");
   }
 
   /** Returns whether a process of the consumer crashed lately. */
@@ -244,9 +331,9 @@ final class InboxFunctions {
         : call(tx, HEARTBEAT, careful, consumer, settings.instance(), event, lost);
   }
 
-  /** Both the report and the response are JSON. */
-  String runReport(Connection tx, String report) throws SQLException {
-    return value(tx, RUN_REPORT, consumer, run, report);
+  /** Both the report and the response are JSON. Returns null if the schema takes no report. */
+  String runReport(Connection tx, Supplier<String> report) throws SQLException {
+    return hasRuns ? value(tx, RUN_REPORT, consumer, run, report.get()) : null;
   }
 
   void report(Connection tx, Instant oldest, Long waiting) throws SQLException {

@@ -5,6 +5,18 @@ import java.util.Map;
 
 /** Writes the library's own JSON. It uses no Jackson, whose version the application chooses. */
 final class Json {
+  /** A number or a point in time has no representation. */
+  static final class OutOfRange extends IllegalArgumentException {
+    private static final long serialVersionUID = 1L;
+
+    final boolean time;
+
+    OutOfRange(String message, boolean time) {
+      super(message);
+      this.time = time;
+    }
+  }
+
   private Json() {}
 
   /** Writes maps with text keys, lists, strings, integers, booleans and null. */
@@ -25,7 +37,7 @@ final class Json {
 
   static void requireFinite(double value) {
     if (!Double.isFinite(value)) {
-      throw new IllegalArgumentException("JSON cannot represent the number " + value);
+      throw new OutOfRange("JSON cannot represent the number " + value, false);
     }
   }
 

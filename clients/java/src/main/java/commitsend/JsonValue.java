@@ -3,10 +3,12 @@ package commitsend;
 import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.HashMap;
 import java.util.HexFormat;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 
 /**
  * A value inside a valid JSON document, with its exact bytes. The library reads its own JSON with
@@ -48,6 +50,10 @@ final class JsonValue {
     return json[start] == 'n';
   }
 
+  boolean startsWith(char first) {
+    return json[start] == first;
+  }
+
   byte[] bytes() {
     return Arrays.copyOfRange(json, start, end);
   }
@@ -70,6 +76,20 @@ final class JsonValue {
               : (char) HexFormat.fromHexDigits(source, at + 2, copied));
     }
     return copied == 0 ? source : text.append(source, copied, source.length()).toString();
+  }
+
+  /** Returns an object that equals that of the same JSON in another order or notation. */
+  Object comparable() {
+    return switch (json[start]) {
+      case '{' -> {
+        var members = new HashMap<String, Object>();
+        members().forEach((name, value) -> members.put(name, value.comparable()));
+        yield members;
+      }
+      case '[' -> elements().stream().map(JsonValue::comparable).toList();
+      case '"' -> '"' + text();
+      default -> Objects.requireNonNullElse((Object) Numbers.parse(text()), Envelope.text(bytes()));
+    };
   }
 
   List<JsonValue> elements() {

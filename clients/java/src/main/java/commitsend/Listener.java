@@ -2,10 +2,13 @@ package commitsend;
 
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.sql.Statement;
 import java.time.Duration;
 import java.util.IdentityHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
+import java.util.UUID;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.function.Consumer;
 import javax.sql.DataSource;
@@ -22,19 +25,40 @@ final class Listener {
   private static final Duration BACKOFF_MIN = Duration.ofSeconds(1);
   private static final Duration BACKOFF_MAX = Duration.ofSeconds(30);
 
+  private static final Duration GIVE_WAY = Duration.ofMinutes(5);
+  private static final int PROBE_MILLIS = 2000;
+
   private static final String HINT =
       ". Hint: for lower latency, pass an unpooled DataSource that connects directly to listen()";
 
   /** It also guards each change of a listener's subscribers, and {@link #listening}. */
   private static final Map<DataSource, Listener> ALL = new IdentityHashMap<>();
 
-  /** {@code wake} receives whether the listener listens: at each change and notification. */
-  record Subscriber(String payload, Consumer<Boolean> wake, Consumer<String> log) {}
+  /** Sends a notification on another connection than the listener's. */
+  interface Notifier {
+    void send(String channel) throws SQLException;
+  }
+
+  /**
+   * {@code wake} receives whether the listener listens: at each change and notification. {@code
+   * notifier} is null unless the application has chosen the data source for listening.
+   */
+  record Subscriber(
+      String payload,
+      Consumer<Boolean> wake,
+      Consumer<String> log,
+      Consumer<String> warn,
+      Notifier notifier) {
+    Subscriber(String payload, Consumer<Boolean> wake, Consumer<String> log) {
+      this(payload, wake, log, log, null);
+    }
+  }
 
   private final DataSource source;
   private final List<Subscriber> subscribers = new CopyOnWriteArrayList<>();
   private final Thread thread = new Thread(this::run, "commitsend-listener");
   private volatile Connection connection;
+  private volatile boolean givesWay;
   private boolean listening;
 
   private Listener(DataSource source) {
@@ -46,23 +70,55 @@ final class Listener {
   static void start(State state, Queue queue) {
     Settings settings = state.settings;
     ConsumerDatabase database = state.database;
-    if (!settings.listens()
-        || state.hasBroker
-        || !database.onPostgres
-        || !database.functions.hasRuns) {
+    if (!settings.listens() || state.hasBroker || !database.onPostgres) {
       return;
     }
-    Inbox inbox = settings.inbox();
-    DataSource source =
-        settings.listenOn() != null
-            ? settings.listenOn()
-            : Unpooled.find(inbox.transactions.monitoredPool());
+    DataSource source = sourceOf(settings);
     if (source == null) {
       settings.info("polls its queue, because it cannot connect outside its pool" + HINT);
       return;
     }
-    String payload = inbox.schema.name + " " + inbox.consumer;
-    state.stop.whenSet(subscribe(source, new Subscriber(payload, queue::wake, settings::info)));
+    String payload = settings.inbox().schema.name + " " + settings.inbox().consumer;
+    Notifier notifier = settings.listenOn() == null ? null : channel -> notify(database, channel);
+    state.stop.whenSet(
+        subscribe(
+            source,
+            new Subscriber(payload, queue::wake, settings::info, settings::warn, notifier)));
+  }
+
+  /**
+   * Frees the connection of this consumer's listener for a while, because handlers need it more.
+   */
+  static void giveWay(Settings settings) {
+    DataSource source = sourceOf(settings);
+    Listener listener;
+    synchronized (ALL) {
+      listener = ALL.get(source);
+      if (listener == null || !listener.setListening(false)) {
+        return;
+      }
+      listener.givesWay = true;
+    }
+    listener.abort();
+    settings.warn(
+        "the database has no connection to spare, so the consumer closes its listener and polls for %d minutes. Hint: allow one more connection, or set listen(false)"
+            .formatted(GIVE_WAY.toMinutes()));
+  }
+
+  private static DataSource sourceOf(Settings settings) {
+    return settings.listenOn() != null
+        ? settings.listenOn()
+        : Unpooled.find(settings.inbox().transactions.monitoredPool());
+  }
+
+  private static void notify(ConsumerDatabase database, String channel) throws SQLException {
+    database.query(
+        tx -> {
+          try (var statement = tx.prepareStatement("select pg_catalog.pg_notify(?, '')")) {
+            statement.setString(1, channel);
+            return statement.execute();
+          }
+        });
   }
 
   /** Connects in the background, and returns the action that ends the subscription. */
@@ -98,14 +154,16 @@ final class Listener {
         return;
       } catch (SQLException | ReflectiveOperationException | RuntimeException e) {
         failures = setListening(false) ? 1 : failures;
-        if (failures == 1) {
+        if (failures == 1 && !givesWay) {
           // A driver's error can quote the URL with its password.
           String error = Errors.describe(e).replaceAll("(?s)jdbc:.*", "jdbc:...");
           log("cannot listen for notifications, and polls until it has reconnected: " + error);
         }
       }
       try {
-        Thread.sleep(Backoff.delay(BACKOFF_MIN, BACKOFF_MAX, failures).toMillis());
+        Thread.sleep(
+            (givesWay ? GIVE_WAY : Backoff.delay(BACKOFF_MIN, BACKOFF_MAX, failures)).toMillis());
+        givesWay = false;
       } catch (InterruptedException unsubscribed) {
         return;
       }
@@ -117,10 +175,7 @@ final class Listener {
     try (var statement = connection.createStatement()) {
       connection.setNetworkTimeout(Runnable::run, TIMEOUT_MILLIS);
       connection.setAutoCommit(true);
-      if (!Drivers.isPostgres(connection) || Drivers.isBehindPooler(connection)) {
-        log(
-            "polls its queue, because the connection leads to a pooler or not to PostgreSQL"
-                + HINT);
+      if (!canListen(statement)) {
         return;
       }
       for (boolean received = false; !subscribers.isEmpty(); received = receive()) {
@@ -133,6 +188,45 @@ final class Listener {
     } finally {
       abort();
     }
+  }
+
+  /** A proxy that replaces the process id may still give each client a session of its own. */
+  private boolean passesProbe(Statement statement, Notifier notifier) throws SQLException {
+    String channel = "outbox_probe_" + UUID.randomUUID().toString().replace("-", "");
+    statement.execute("listen " + channel);
+    notifier.send(channel);
+    boolean arrived =
+        Drivers.POSTGRES_NOTIFICATIONS.call(connection, PROBE_MILLIS) instanceof Object[] all
+            && all.length > 0;
+    statement.execute("unlisten " + channel);
+    return arrived;
+  }
+
+  /** Logs why it returns false. */
+  private boolean canListen(Statement statement) throws SQLException {
+    boolean postgres = Drivers.isPostgres(connection);
+    if (postgres && !Drivers.isBehindPooler(connection)) {
+      return true;
+    }
+    Notifier notifier =
+        subscribers.stream()
+            .map(Subscriber::notifier)
+            .filter(Objects::nonNull)
+            .findFirst()
+            .orElse(null);
+    if (!postgres || notifier == null) {
+      log("polls its queue, because the connection leads to a pooler or not to PostgreSQL" + HINT);
+      return false;
+    }
+    if (passesProbe(statement, notifier)) {
+      return true;
+    }
+    String text =
+        "polls its queue, because no notification arrives on the connection for listen(), as behind"
+            + " a pooler"
+            + HINT;
+    subscribers.forEach(subscriber -> subscriber.warn.accept(text));
+    return false;
   }
 
   /** Returns false after a silence. */
@@ -155,7 +249,7 @@ final class Listener {
   /** Returns whether that is a change. */
   private boolean setListening(boolean value) {
     synchronized (ALL) {
-      if (listening == value) {
+      if (listening == value || value && givesWay) {
         return false;
       }
       listening = value;

@@ -3,7 +3,6 @@ package commitsend;
 import java.sql.SQLException;
 import java.time.Duration;
 import java.time.Instant;
-import java.util.Set;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
 import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
@@ -51,7 +50,7 @@ final class Maintenance {
         return;
       }
       try {
-        checkSchema();
+        database.functions.adaptToSchema(state);
         if (state.stop.isSet()) {
           return;
         }
@@ -69,7 +68,7 @@ final class Maintenance {
     timer.scheduleWithFixedDelay(
         this::reportIfPaused, PAUSED_REPORT_MILLIS, PAUSED_REPORT_MILLIS, TimeUnit.MILLISECONDS);
     queue.start();
-    Listener.start(state, queue);
+    database.functions.listen(() -> Listener.start(state, queue));
     if (settings.retention() != null) {
       timer.execute(this::prune);
     }
@@ -93,30 +92,6 @@ final class Maintenance {
   void reportLoss(long offsets) {
     unreportedLoss.addAndGet(offsets);
     reportSoon();
-  }
-
-  /** On an older schema, the consumer stops if it cannot work, and warns otherwise. */
-  private void checkSchema() throws SQLException {
-    InboxFunctions functions = database.functions;
-    functions.hasQueue = database.canCall(tx -> functions.fetch(tx, Set.of(), 0));
-    functions.hasRuns = functions.hasQueue && database.canCall(functions::probeRuns);
-    if (functions.hasQueue) {
-      database.checkIsolation();
-    }
-    if (functions.hasRuns) {
-      return;
-    }
-    String problem =
-        (functions.hasQueue ? "inbox_fetch_lanes" : "inbox_fetch")
-            + " is missing from the schema, or this login may not call it";
-    String hint = ". Hint: run outbox migrate, then restart the consumer";
-    if (!settings.transactional() || !functions.hasQueue && !state.hasBroker) {
-      state.stop.fail(new IllegalStateException(problem + hint));
-    } else if (functions.hasQueue) {
-      settings.warn(problem + ", so a restart can count against a message" + hint);
-    } else {
-      settings.warn(problem + ", so many failing keys can stall the others" + hint);
-    }
   }
 
   private void reportIfPaused() {
@@ -143,7 +118,7 @@ final class Maintenance {
 
   /** The process may be killed before its handlers finish, which must not count as a crash. */
   private void announceShutdown() {
-    if (database.functions.hasRuns && state.stop.error() == null && !signedOff) {
+    if (database.functions.acceptsEvent("stopping") && state.stop.error() == null && !signedOff) {
       try {
         heartbeat("stopping", false);
       } catch (SQLException | RuntimeException e) {
@@ -179,8 +154,7 @@ final class Maintenance {
                 functions.report(tx, since, state.waiting);
               }
               boolean careful = functions.heartbeat(tx, event, lost);
-              return new Heartbeat(
-                  careful, functions.hasRuns ? functions.runReport(tx, reporter.write()) : null);
+              return new Heartbeat(careful, functions.runReport(tx, reporter::write));
             });
     state.careful = result.careful;
     unreportedLoss.addAndGet(-lost);

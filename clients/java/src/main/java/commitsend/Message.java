@@ -27,6 +27,8 @@ public final class Message {
   Duration delay;
   Instant expiresAt;
   Duration expiresIn;
+  private boolean binaryKey;
+  private boolean tombstone;
 
   private Message(String topic, Object payload) {
     this.topic = Checks.text("topic", topic);
@@ -61,7 +63,9 @@ public final class Message {
 
   /** Creates a Kafka tombstone. It needs a key. */
   public static Message tombstone(String topic) {
-    return of(topic, new byte[0]).header(TOMBSTONE, "true");
+    Message message = of(topic, new byte[0]).header(TOMBSTONE, "true");
+    message.tombstone = true;
+    return message;
   }
 
   /**
@@ -79,6 +83,7 @@ public final class Message {
   public Message key(String key) {
     this.key = Checks.text("key", key);
     headers.remove(KEY_ENCODING);
+    binaryKey = false;
     return this;
   }
 
@@ -94,8 +99,9 @@ public final class Message {
 
   /** Sets a binary key. It is stored as base64, and Kafka receives the original bytes. */
   public Message key(byte[] key) {
-    return key(Base64.getEncoder().encodeToString(Objects.requireNonNull(key, "key")))
-        .header(KEY_ENCODING, "base64");
+    key(Base64.getEncoder().encodeToString(Objects.requireNonNull(key, "key")));
+    binaryKey = true;
+    return header(KEY_ENCODING, "base64");
   }
 
   /** Sets a header. */
@@ -107,7 +113,10 @@ public final class Message {
     return this;
   }
 
-  /** Sets several headers. */
+  /**
+   * Sets several headers. A handler may pass those of its message: the enqueue then drops the ones
+   * that describe only that message, such as its type if the payload differs.
+   */
   public Message headers(Map<String, String> headers) {
     headers.forEach(this::header);
     return this;
@@ -153,13 +162,39 @@ public final class Message {
     return this;
   }
 
+  /** Returns whether another method than {@link #header} has determined this header. */
+  boolean setsItself(String header) {
+    return switch (header) {
+      case TYPE -> type != null;
+      case TOMBSTONE -> tombstone;
+      case KEY_ENCODING -> binaryKey;
+      default -> false;
+    };
+  }
+
+  /** Returns a copy without headers that later changes do not affect. It has an id. */
+  Message frozen(byte[] serialized) {
+    var copy = new Message(topic, serialized.clone());
+    copy.contentType = contentType;
+    copy.key = key;
+    copy.id = MySqlEnqueue.id(this);
+    copy.deliverAfter = deliverAfter;
+    copy.delay = delay;
+    copy.expiresAt = expiresAt;
+    copy.expiresIn = expiresIn;
+    return copy;
+  }
+
   static String typeOf(Map<String, String> headers, String topic) {
     String type = headers.get(TYPE);
     return type == null || type.isEmpty() ? topic : type;
   }
 
   private static void requireSameType(String type, String header) {
-    if (type != null && header != null && !type.equals(header)) {
+    if (type != null
+        && header != null
+        && !type.equals(header)
+        && !Handled.hasHeader(TYPE, header)) {
       throw new IllegalArgumentException(
           "the type \"%s\" differs from the header ce_type \"%s\". Hint: set only the type"
               .formatted(type, header));

@@ -68,10 +68,13 @@ final class Pool {
 
   void reportLongWait() {
     long now = System.nanoTime();
-    if (waits.values().stream().anyMatch(since -> now - since > LONG_WAIT_NANOS)
-        && !reportIfExhausted()
-        && usage() == null
-        && log.allows()) {
+    if (waits.values().stream().noneMatch(since -> now - since > LONG_WAIT_NANOS)
+        || reportIfExhausted()) {
+      return;
+    }
+    // A pool hides that the server rejects its new connections, and keeps its borrowers waiting.
+    Listener.giveWay(settings);
+    if (usage() == null && log.allows()) {
       settings.warn(
           "got no connection for 5 s: the connection pool is exhausted, or cannot connect"
               + hint());

@@ -39,7 +39,7 @@ final class Portable {
   private static String format(Instant time) {
     OffsetDateTime utc = time.atOffset(ZoneOffset.UTC);
     if (utc.getYear() < 0 || utc.getYear() > 9999) {
-      throw new IllegalArgumentException("RFC 3339 cannot represent the time " + time);
+      throw new Json.OutOfRange("RFC 3339 cannot represent the time " + time, true);
     }
     return DateTimeFormatter.ISO_OFFSET_DATE_TIME.format(utc);
   }

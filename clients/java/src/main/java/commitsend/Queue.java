@@ -56,9 +56,7 @@ final class Queue {
     synchronized (this) {
       closed = true;
     }
-    if (database.functions.hasQueue) {
-      database.query(tx -> database.functions.fetchLanes(tx, Set.of(), 0, 1));
-    }
+    database.query(tx -> database.functions.fetchLanes(tx, Set.of(), 0, 1));
   }
 
   /** With {@code fetchSoon}, the queue probably has messages that can run. */
@@ -139,13 +137,9 @@ final class Queue {
     int room = room();
     // Read before the call, because a job that finishes meanwhile leaves an outdated row.
     Set<String> held = state.scheduler.heldLanes();
-    List<InboxFunctions.QueueRow> rows = List.of();
-    if (functions.hasQueue) {
-      int laneRows = state.scheduler.window.laneRows();
-      rows = database.query(tx -> functions.fetchLanes(tx, held, room, laneRows));
-    } else if (room > 0) {
-      rows = database.query(functions::due);
-    }
+    int laneRows = state.scheduler.window.laneRows();
+    List<InboxFunctions.QueueRow> rows =
+        database.query(tx -> functions.fetchLanes(tx, held, room, laneRows));
     var jobs = new ArrayList<Job>(rows.size());
     for (InboxFunctions.QueueRow row : rows) {
       if (!held.contains(References.lane(row.reference()))) {
@@ -161,9 +155,7 @@ final class Queue {
 
   private Job open(InboxFunctions.QueueRow row) {
     var job = new Job(row);
-    if (row.attempts() > 0 || row.alone() || !database.functions.hasQueue) {
-      job.limit = 1;
-    }
+    job.limit = database.functions.batchLimit(row);
     job.envelope.topic = "";
     job.envelope.time = Instant.now();
     try {
@@ -180,7 +172,7 @@ final class Queue {
     if (returned > 0) {
       traffic.gotRows(now());
     }
-    if (database.functions.hasQueue && returned * 4 >= asked) {
+    if (database.functions.mayHaveMore(asked, returned)) {
       pause = 0;
     } else if (!state.hasBroker && !listening) {
       pause = Math.min(pause, traffic.pause(now()));

@@ -7,13 +7,26 @@ import java.util.UUID;
 
 /** A message that an {@link InboxConsumer} passes to its handler. */
 public final class ReceivedMessage {
-  private final Envelope envelope;
+  final Envelope envelope;
   private final int attempt;
   private final JsonSerializer serializer;
   private final JsonSerializer eventSerializer;
 
+  /** Null if a test delivers the message without a consumer. */
+  private final Settings consumer;
+
   ReceivedMessage(
       Envelope envelope, int attempt, JsonSerializer serializer, JsonSerializer eventSerializer) {
+    this(envelope, attempt, serializer, eventSerializer, null);
+  }
+
+  ReceivedMessage(
+      Envelope envelope,
+      int attempt,
+      JsonSerializer serializer,
+      JsonSerializer eventSerializer,
+      Settings consumer) {
+    this.consumer = consumer;
     this.envelope = envelope;
     this.attempt = attempt;
     this.serializer = serializer;
@@ -56,12 +69,21 @@ public final class ReceivedMessage {
    * @throws PermanentException if the payload is not valid JSON for {@code type}
    */
   public <T> T json(Class<T> type) {
+    T value;
     try {
-      return serializer.deserialize(envelope.payload, type);
+      value = serializer.deserialize(envelope.payload, type);
     } catch (RuntimeException e) {
       throw new PermanentException(
           "the payload is not valid JSON for " + type.getName() + ": " + e.getMessage(), e);
     }
+    return checked(value, serializer);
+  }
+
+  private <T> T checked(T value, JsonSerializer reader) {
+    if (consumer != null) {
+      consumer.numbers().check(this, value, reader, consumer);
+    }
+    return value;
   }
 
   /** Reads the payload for a typed handler, as the inverse of {@link Message#of}. */
@@ -72,7 +94,7 @@ public final class ReceivedMessage {
     if (type == String.class && (contentType() == null || !contentType().contains("json"))) {
       return type.cast(Envelope.text(envelope.payload));
     }
-    return eventSerializer.deserializeEvent(envelope.payload, type);
+    return checked(eventSerializer.deserializeEvent(envelope.payload, type), eventSerializer);
   }
 
   /** Returns the media type, or null. */

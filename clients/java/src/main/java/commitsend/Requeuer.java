@@ -25,8 +25,7 @@ final class Requeuer {
    * the queue. Otherwise a busy key would never leave it.
    */
   void pauseOrDefer(List<Job> jobs) throws InterruptedException {
-    boolean asks = database.functions.hasRuns && !jobs.get(0).deferred();
-    String draining = asks ? draining(jobs) : null;
+    String draining = jobs.get(0).deferred() ? null : draining(jobs);
     boolean pauses = false;
     for (int i = 0; i < jobs.size(); i++) {
       Job job = jobs.get(i);
@@ -53,7 +52,7 @@ final class Requeuer {
     }
   }
 
-  /** Returns null after an error. */
+  /** Returns null after an error, or if the database cannot tell. */
   private String draining(List<Job> jobs) throws InterruptedException {
     try {
       return database.queryWithPermit(tx -> database.functions.draining(tx, jobs));
@@ -95,7 +94,7 @@ final class Requeuer {
   /** A transaction locks only one lane, so that it cannot deadlock with a relay's append. */
   private List<Deferred> requeue(Connection tx, List<Job> jobs) throws SQLException {
     Job first = jobs.get(0);
-    boolean shares = database.functions.hasRuns && !first.hasBackedOff() && !MySql.is(tx);
+    boolean shares = !first.hasBackedOff() && database.functions.defersTogether(tx);
     var results = new ArrayList<Deferred>();
     for (Job job : jobs) {
       shares &=
@@ -112,9 +111,7 @@ final class Requeuer {
 
   private Deferred requeue(Connection tx, Job job, boolean ascii) throws SQLException {
     Deferred result = database.functions.defer(tx, job, ascii);
-    if (database.functions.hasRuns
-        && job.deferral.cause() != null
-        && !result.outcome().equals("done")) {
+    if (job.deferral.cause() != null && !result.outcome().equals("done")) {
       database.functions.recordFailure(tx, job, ascii);
     }
     return result;

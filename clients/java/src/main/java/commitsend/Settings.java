@@ -31,6 +31,8 @@ record Settings(
     Duration retention,
     OnDead onDead,
     OnUnknownType onUnknownType,
+    boolean onUnknownTypeChosen,
+    NumberCheck numbers,
     Consumer<DeadLetter> onDeadLetter,
     String instance,
     String idHeader,
@@ -47,7 +49,7 @@ record Settings(
   }
 
   ReceivedMessage received(Envelope envelope, int attempt) {
-    return new ReceivedMessage(envelope, attempt, serializer, eventSerializer);
+    return new ReceivedMessage(envelope, attempt, serializer, eventSerializer, this);
   }
 
   ThreadFactory daemons(String role) {

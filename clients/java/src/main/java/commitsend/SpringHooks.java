@@ -2,6 +2,7 @@ package commitsend;
 
 import java.util.ArrayDeque;
 import java.util.Deque;
+import java.util.regex.Pattern;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
@@ -19,11 +20,18 @@ class SpringHooks {
   /** On a rollback, the actions run in reverse order. */
   void onRollback(Runnable action) {}
 
-  boolean isCreatingBean() {
+  /** Runs the action if code leaves the current transaction before its commit. */
+  void onSuspend(Runnable action) {}
+
+  /** Returns whether Spring is creating a bean, or calling a runner or a listener. */
+  boolean isCalledByContext() {
     return false;
   }
 
   private static final class Present extends SpringHooks {
+    private static final Pattern CONTEXT =
+        Pattern.compile("org\\.springframework\\.(beans\\.factory|context|boot)\\.");
+
     static SpringHooks create() {
       return new Present();
     }
@@ -50,12 +58,36 @@ class SpringHooks {
     }
 
     @Override
-    boolean isCreatingBean() {
+    void onSuspend(Runnable action) {
+      if (TransactionSynchronizationManager.isSynchronizationActive()) {
+        TransactionSynchronizationManager.registerSynchronization(new Suspension(action));
+      }
+    }
+
+    @Override
+    boolean isCalledByContext() {
       return StackWalker.getInstance()
-          .walk(
-              all ->
-                  all.anyMatch(
-                      at -> at.getClassName().startsWith("org.springframework.beans.factory.")));
+          .walk(all -> all.anyMatch(at -> CONTEXT.matcher(at.getClassName()).lookingAt()));
+    }
+  }
+
+  /** Spring suspends for REQUIRES_NEW, for NOT_SUPPORTED and for another manager's transaction. */
+  private static final class Suspension implements TransactionSynchronization {
+    private Runnable action;
+
+    Suspension(Runnable action) {
+      this.action = action;
+    }
+
+    @Override
+    public void suspend() {
+      action.run();
+    }
+
+    /** A listener that runs after the commit needs a transaction of its own. */
+    @Override
+    public void beforeCompletion() {
+      action = () -> {};
     }
   }
 

@@ -62,8 +62,13 @@ public sealed class TestOutbox permits FakeOutbox {
     var enqueued =
         new EnqueuedMessage(new Outbox().withSerializer(json).encode(message), now, json);
     Envelope envelope = Subscriber.envelope(enqueued, now);
-    handler.handle(
-        new ReceivedMessage(envelope, Checks.positive("attempt", attempt), json, json), tx);
+    var received = new ReceivedMessage(envelope, Checks.positive("attempt", attempt), json, json);
+    Runnable leaveScope = Handled.enter(List.of(received));
+    try {
+      handler.handle(received, tx);
+    } finally {
+      leaveScope.run();
+    }
   }
 
   /** Like {@link #runHandler}. The handler's closing transaction receives {@code tx}. */

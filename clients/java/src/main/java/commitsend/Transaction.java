@@ -124,6 +124,7 @@ final class Transaction {
       TransactionalWork<Exception> work = body.choose(claim.verdicts());
       if (work != null) {
         enter();
+        SpringHooks.INSTANCE.onSuspend(database::reportSeparateWork);
         guard.run(tx, work);
       }
     } catch (Throwable e) {

@@ -9,13 +9,20 @@ import java.util.concurrent.CancellationException;
 final class TransactionalAttempt extends Attempt {
   private boolean foundEarlierCommit;
 
+  /** The scope outlasts the handler, because the commit's callbacks may enqueue too. */
+  private Runnable leaveScope = () -> {};
+
   TransactionalAttempt(List<Job> jobs, Settings settings, ConsumerDatabase database) {
     super(jobs, settings, database);
   }
 
   @Override
   protected void execute() throws Exception {
-    transaction.run(jobs, this::choose);
+    try {
+      transaction.run(jobs, this::choose);
+    } finally {
+      leaveScope.run();
+    }
   }
 
   @Override
@@ -42,6 +49,7 @@ final class TransactionalAttempt extends Attempt {
 
   private void handle(List<Job> applying, Connection tx) throws Exception {
     List<ReceivedMessage> messages = enterHandler(applying);
+    leaveScope = Handled.enter(messages);
     try {
       settings.handler().handle(messages, tx);
     } finally {

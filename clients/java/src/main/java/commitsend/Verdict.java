@@ -21,6 +21,11 @@ enum Verdict {
   /** It waits in the queue, or its job is outdated. */
   WAITING;
 
+  /** Returns whether a job with this final verdict lets its lane continue. */
+  boolean advances() {
+    return this == APPLY || this == DUPLICATE || this == DEAD_LETTERED;
+  }
+
   /** Reads the letter that {@code inbox_claim} returns for each message. */
   static List<Verdict> parse(String letters) throws SQLException {
     var verdicts = new ArrayList<Verdict>(letters.length());

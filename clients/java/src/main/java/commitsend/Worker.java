@@ -79,7 +79,7 @@ final class Worker {
         settings.warn(
             settings.received(job) + " was skipped, because it was dead-lettered earlier");
       }
-      job.finish(verdict == Verdict.APPLY || verdict == Verdict.DUPLICATE);
+      job.finish(verdict.advances());
     }
     if (applied > 0) {
       settings.metrics().add(Count.APPLIED, applied);

@@ -145,9 +145,7 @@ final class WorkerThreads {
   private void watch() {
     try {
       state.updateSuspension();
-      if (state.database.functions.hasQueue) {
-        state.scheduler.giveBack();
-      }
+      state.database.functions.giveBack(state.scheduler);
       attempts.forEach(this::watch);
       state.database.pool.reportLongWait();
       if (!state.ready || !attempts.isEmpty()) {
