@@ -5,6 +5,7 @@ import java.sql.Connection;
 import java.sql.SQLException;
 import java.sql.SQLSyntaxErrorException;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.Collections;
 import java.util.IdentityHashMap;
 import java.util.Map;
@@ -43,18 +44,26 @@ final class HibernateLocks {
     this.tx = tx;
   }
 
-  /** Returns false with another provider. */
-  static boolean lockChanged(EntityManager entities, Connection tx) throws SQLException {
+  /** Returns whether the commit will update or delete a row that no earlier write has locked. */
+  static boolean hasChanges(SessionImplementor session, Connection tx) {
+    var locks = new HibernateLocks(session, tx);
+    return Arrays.stream(session.getPersistenceContextInternal().reentrantSafeEntityEntries())
+        .anyMatch(managed -> locks.needsLock(managed.getKey(), managed.getValue()));
+  }
+
+  /** Returns false with another provider. It runs {@code onLock} if there is a row to lock. */
+  static boolean lockChanged(EntityManager entities, Connection tx, Runnable onLock)
+      throws SQLException {
     if (!(entities.getDelegate() instanceof SessionImplementor session)) {
       return false;
     }
     if (session.getHibernateFlushMode() != FlushMode.MANUAL) {
-      new HibernateLocks(session, tx).lockChanged();
+      new HibernateLocks(session, tx).lockChanged(onLock);
     }
     return true;
   }
 
-  private void lockChanged() throws SQLException {
+  private void lockChanged(Runnable onLock) throws SQLException {
     Set<Object> locked = locked().entities;
     var changed = new ArrayList<Map.Entry<Object, EntityEntry>>();
     for (var managed : session.getPersistenceContextInternal().reentrantSafeEntityEntries()) {
@@ -69,6 +78,7 @@ final class HibernateLocks {
     for (var managed : changed) {
       if (managed.getValue().getPersister() instanceof AbstractEntityPersister type
           && isLockable(type)) {
+        onLock.run();
         lock(type, managed.getValue().getId());
       }
       locked.add(managed.getKey());

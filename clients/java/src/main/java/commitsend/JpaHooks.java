@@ -1,5 +1,6 @@
 package commitsend;
 
+import commitsend.MySqlEnqueue.Encoded;
 import jakarta.persistence.EntityManager;
 import java.sql.Connection;
 import java.sql.SQLException;
@@ -7,11 +8,13 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.UUID;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.regex.Pattern;
 import org.springframework.jdbc.datasource.ConnectionHolder;
 import org.springframework.orm.jpa.EntityManagerFactoryInfo;
 import org.springframework.orm.jpa.EntityManagerHolder;
+import org.springframework.test.context.transaction.TestTransaction;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
 /** The persistence contexts of this thread's Spring transaction. Does nothing without them. */
@@ -40,10 +43,18 @@ class JpaHooks {
   }
 
   /**
-   * Locks the rows that JPA would change on {@code tx} at the commit. The locks then precede the
-   * message's seq, so a row's events have the order of its updates.
+   * Keeps a row's events in the order of its updates. If JPA will change rows on {@code tx} at the
+   * commit, it holds the messages until then. Where it cannot, it calls {@link #prepareWrite}.
+   *
+   * @return the ids of the held messages, or null if the caller must write them
    */
-  void lockChanged(Connection tx) throws SQLException {}
+  List<UUID> hold(Connection tx, Schema schema, List<Encoded> batch, RowLocks locks)
+      throws SQLException {
+    return null;
+  }
+
+  /** Locks the rows that JPA would change on {@code tx}, and then writes the held messages. */
+  void prepareWrite(Connection tx, RowLocks locks) throws SQLException {}
 
   /** Writes all pending changes. */
   void flushAll() {}
@@ -57,17 +68,36 @@ class JpaHooks {
         Pattern.compile(
             "org\\.(hibernate\\.(event|action|jpa\\.event|sql\\.results)|eclipse\\.persistence)\\.");
 
+    private static final boolean HAS_SPRING_TEST =
+        Classpath.has("org.springframework.test.context.transaction.TestTransaction");
+
     static JpaHooks create() {
       return new Present();
     }
 
     @Override
-    void lockChanged(Connection tx) throws SQLException {
+    List<UUID> hold(Connection tx, Schema schema, List<Encoded> batch, RowLocks locks)
+        throws SQLException {
       for (Context context : contexts()) {
-        if (!TransactionSynchronizationManager.isCurrentTransactionReadOnly()
-            && context.writesOn(tx)
-            && !isInListener()) {
-          context.lockChanged(tx);
+        if (!context.concerns(tx, locks)) {
+          continue;
+        }
+        HibernateCommit commit = locks == RowLocks.ALWAYS ? null : context.commit(tx);
+        if (commit == null || !commit.canHold()) {
+          context.prepareWrite(tx, locks);
+        } else if (commit.messages.isUsed()
+            || !isInListener() && !isInTest() && mayUpdate(commit, tx)) {
+          return commit.hold(tx, schema, batch);
+        }
+      }
+      return null;
+    }
+
+    @Override
+    void prepareWrite(Connection tx, RowLocks locks) throws SQLException {
+      for (Context context : contexts()) {
+        if (context.concerns(tx, locks)) {
+          context.prepareWrite(tx, locks);
         }
       }
     }
@@ -86,6 +116,21 @@ class JpaHooks {
     private static boolean isInListener() {
       return StackWalker.getInstance()
           .walk(all -> all.anyMatch(at -> CALLS_LISTENERS.matcher(at.getClassName()).lookingAt()));
+    }
+
+    private static boolean mayUpdate(HibernateCommit commit, Connection tx) {
+      try {
+        return commit.mayUpdate(tx);
+      } catch (LinkageError otherVersion) {
+        return true;
+      }
+    }
+
+    /**
+     * A {@code @Transactional} test has no rival, and may query the messages before it rolls back.
+     */
+    private static boolean isInTest() {
+      return HAS_SPRING_TEST && TestTransaction.isActive();
     }
 
     private static List<Context> contexts() {
@@ -112,8 +157,61 @@ class JpaHooks {
   private record Context(Object factory, EntityManager entities) {
     private static final boolean HAS_HIBERNATE = Classpath.has("org.hibernate.Session");
 
+    private static volatile boolean explainedLocks;
+
+    boolean concerns(Connection tx, RowLocks locks) throws SQLException {
+      return (locks != RowLocks.NEVER || holdsMessages())
+          && !TransactionSynchronizationManager.isCurrentTransactionReadOnly()
+          && writesOn(tx);
+    }
+
+    private boolean holdsMessages() {
+      try {
+        HibernateCommit commit = HAS_HIBERNATE ? HibernateCommit.find(entities) : null;
+        return commit != null && commit.messages.isUsed();
+      } catch (LinkageError otherVersion) {
+        return false;
+      }
+    }
+
+    /** Returns null if no message can be held. MySQL could not show that a savepoint undid one. */
+    HibernateCommit commit(Connection tx) throws SQLException {
+      if (!HAS_HIBERNATE || MySql.is(tx)) {
+        return null;
+      }
+      try {
+        HibernateCommit commit = HibernateCommit.find(entities);
+        return commit != null ? commit : HibernateCommit.start(entities);
+      } catch (LinkageError otherVersion) {
+        return null;
+      }
+    }
+
+    void prepareWrite(Connection tx, RowLocks locks) throws SQLException {
+      if (locks != RowLocks.NEVER && !Present.isInListener()) {
+        lockChanged(tx, locks == RowLocks.ALWAYS ? () -> {} : Context::explainLocks);
+      }
+      if (holdsMessages()) {
+        HibernateCommit.find(entities).messages.write(tx);
+      }
+    }
+
+    private static void explainLocks() {
+      if (!explainedLocks) {
+        explainedLocks = true;
+        new Log()
+            .write(
+                System.Logger.Level.WARNING,
+                "an enqueue has locked the rows of changed JPA entities to keep their events in"
+                    + " order, because its message cannot wait for the commit: on MySQL, under JTA,"
+                    + " for enqueueOnce, or after 64 MiB. Such locks can deadlock, or block"
+                    + " REQUIRES_NEW. Hint: choose withRowLocks() or withoutRowLocks()",
+                null);
+      }
+    }
+
     /** On another connection, the locks would block JPA's own writes. */
-    boolean writesOn(Connection tx) throws SQLException {
+    private boolean writesOn(Connection tx) throws SQLException {
       Map<Object, Object> bound = TransactionSynchronizationManager.getResourceMap();
       Object own =
           factory instanceof EntityManagerFactoryInfo info ? bound.get(info.getDataSource()) : null;
@@ -127,9 +225,9 @@ class JpaHooks {
       return false;
     }
 
-    void lockChanged(Connection tx) throws SQLException {
+    private void lockChanged(Connection tx, Runnable onLock) throws SQLException {
       try {
-        if (!HAS_HIBERNATE || !HibernateLocks.lockChanged(entities, tx)) {
+        if (!HAS_HIBERNATE || !HibernateLocks.lockChanged(entities, tx, onLock)) {
           warnOnce("cannot lock changed rows, because the JPA provider is not Hibernate");
         }
       } catch (LinkageError e) {

@@ -22,56 +22,53 @@ public final class Outbox {
         coalesce(?::text::timestamptz, clock_timestamp() + ?::text::interval),
         coalesce(?::text::timestamptz, clock_timestamp() + ?::text::interval), ?::text::uuid\
       """;
-  private static final String TIMES =
-      """
-      array(select coalesce(t::timestamptz, clock_timestamp() + d::interval)
-        from unnest(?::text[], ?::text[]) with ordinality times(t, d, n) order by n),\
-      """;
-  private static final String ENQUEUE_MANY =
-      "enqueue_many_bytes(?::text[], ?::bytea[], ?::text[], ?::text[], ?::text[]::jsonb[],"
-          + TIMES
-          + TIMES
-          + "?::text[]::uuid[])";
-
   final Schema schema;
   final JsonSerializer serializer;
   private final boolean autoCommitAllowed;
-  private final boolean locksRows;
+  private final RowLocks rowLocks;
 
   /** Uses the schema {@code outbox} and the default serializer. */
   public Outbox() {
-    this(Schema.DEFAULT, DefaultJson.INSTANCE, false, true);
+    this(Schema.DEFAULT, DefaultJson.INSTANCE, false, RowLocks.WHERE_NEEDED);
   }
 
   private Outbox(
-      Schema schema, JsonSerializer serializer, boolean autoCommitAllowed, boolean locksRows) {
+      Schema schema, JsonSerializer serializer, boolean autoCommitAllowed, RowLocks rowLocks) {
     this.schema = schema;
     this.serializer = Objects.requireNonNull(serializer, "serializer");
     this.autoCommitAllowed = autoCommitAllowed;
-    this.locksRows = locksRows;
+    this.rowLocks = rowLocks;
   }
 
   /** Returns a copy that uses another schema. The schema does not apply to MySQL. */
   public Outbox withSchema(String name) {
-    return new Outbox(new Schema(name), serializer, autoCommitAllowed, locksRows);
+    return new Outbox(new Schema(name), serializer, autoCommitAllowed, rowLocks);
   }
 
   /** Returns a copy that uses another serializer. */
   public Outbox withSerializer(JsonSerializer serializer) {
-    return new Outbox(schema, serializer, autoCommitAllowed, locksRows);
+    return new Outbox(schema, serializer, autoCommitAllowed, rowLocks);
   }
 
   /** Returns a copy that also enqueues outside a transaction, where each call commits at once. */
   public Outbox withoutTransactionCheck() {
-    return new Outbox(schema, serializer, true, locksRows);
+    return new Outbox(schema, serializer, true, rowLocks);
   }
 
   /**
-   * Returns a copy that does not first lock the rows of changed JPA entities. Two updates of one
-   * row can then commit in another order than their events have.
+   * Returns a copy that ignores changed JPA entities: it neither locks their rows nor waits for
+   * their flush. Two updates of one row can then commit in another order than their events have.
    */
   public Outbox withoutRowLocks() {
-    return new Outbox(schema, serializer, autoCommitAllowed, false);
+    return new Outbox(schema, serializer, autoCommitAllowed, RowLocks.NEVER);
+  }
+
+  /**
+   * Returns a copy that locks the rows of changed JPA entities and then writes at once, instead of
+   * writing after their flush at the commit. The locks can deadlock, or block {@code REQUIRES_NEW}.
+   */
+  public Outbox withRowLocks() {
+    return new Outbox(schema, serializer, autoCommitAllowed, RowLocks.ALWAYS);
   }
 
   /** Enqueues {@code Message.of(topic, payload)} and returns its id. */
@@ -91,10 +88,14 @@ public final class Outbox {
     if (fake != null) {
       return fake.enqueue(encode(message), serializer);
     }
-    if (MySql.is(tx)) {
-      return enqueueOnMySql(tx, List.of(message)).get(0);
+    List<Encoded> batch = List.of(encode(message));
+    List<UUID> held = JpaHooks.INSTANCE.hold(tx, schema, batch, rowLocks);
+    if (held != null) {
+      return held.get(0);
     }
-    return new PostgresEnqueue(encode(message)).run(tx, schema);
+    return MySql.is(tx)
+        ? MySqlEnqueue.enqueue(tx, batch).get(0)
+        : new PostgresEnqueue(batch.get(0)).run(tx, schema);
   }
 
   /** Enqueues all messages or none in one statement, and returns their ids in the same order. */
@@ -103,26 +104,18 @@ public final class Outbox {
     if (messages.isEmpty()) {
       return List.of();
     }
+    List<Encoded> batch = messages.stream().map(this::encode).toList();
     MemoryStore fake = TestScope.fakeStore();
     if (fake != null) {
-      List<Encoded> all = messages.stream().map(this::encode).toList();
-      return all.stream().map(each -> fake.enqueue(each, serializer)).toList();
+      return batch.stream().map(each -> fake.enqueue(each, serializer)).toList();
     }
-    if (MySql.is(tx)) {
-      return enqueueOnMySql(tx, messages);
+    List<UUID> held = JpaHooks.INSTANCE.hold(tx, schema, batch, rowLocks);
+    if (held != null) {
+      return held;
     }
-    List<Object[]> rows = messages.stream().map(this::encode).map(Outbox::values).toList();
-    Object[] arrays = new Object[rows.get(0).length];
-    for (int i = 0; i < arrays.length; i++) {
-      int column = i;
-      var values = rows.stream().map(row -> row[column]);
-      arrays[i] =
-          rows.get(0)[i] instanceof byte[]
-              ? tx.createArrayOf("bytea", values.toArray(byte[][]::new))
-              : tx.createArrayOf("text", values.toArray(String[]::new));
-    }
-    return schema.call(
-        tx, ENQUEUE_MANY, row -> List.of((UUID[]) row.getArray(1).getArray()), arrays);
+    return MySql.is(tx)
+        ? MySqlEnqueue.enqueue(tx, batch)
+        : PostgresBatch.enqueue(tx, schema, batch);
   }
 
   /**
@@ -137,14 +130,17 @@ public final class Outbox {
     Checks.text("dedupKey", dedupKey);
     Checks.positive("dedupWindow", dedupWindow);
     MemoryStore fake = TestScope.fakeStore();
-    return fake != null
-        ? fake.enqueueOnce(encoded, dedupKey, dedupWindow, serializer)
-        : calls.enqueueOnce(encoded, dedupKey, dedupWindow);
+    if (fake != null) {
+      return fake.enqueueOnce(encoded, dedupKey, dedupWindow, serializer);
+    }
+    // Only the database knows which id to return, so this message cannot wait for the commit.
+    JpaHooks.INSTANCE.prepareWrite(tx, rowLocks);
+    return calls.enqueueOnce(encoded, dedupKey, dedupWindow);
   }
 
   /** Sets or replaces a timer, and returns its message's id. */
   public UUID setTimer(Connection tx, Timer timer) throws SQLException {
-    Calls calls = calls(tx, "set a timer");
+    Calls calls = timers(tx, "set a timer");
     Message message = timer.message;
     Encoded encoded = encode(message);
     if (Stream.of(message.deliverAfter, message.delay, message.expiresAt, message.expiresIn)
@@ -162,7 +158,7 @@ public final class Outbox {
    * that it has fired already, or that no timer has this name.
    */
   public boolean cancelTimer(Connection tx, String name) throws SQLException {
-    Calls calls = calls(tx, "cancel a timer");
+    Calls calls = timers(tx, "cancel a timer");
     Checks.text("name", name);
     MemoryStore fake = TestScope.fakeStore();
     return fake != null ? fake.cancelTimer(name) : calls.cancelTimer(name);
@@ -170,12 +166,12 @@ public final class Outbox {
 
   /** Erases the subjects' data. The role needs {@code outbox_operator}. */
   public Erased erase(Connection tx, Subjects subjects) throws SQLException {
-    return calls(tx, "erase").erase(subjects, false);
+    return erasure(tx).erase(subjects, false);
   }
 
   /** A dry run of {@link #erase}: returns the counts and changes nothing. */
   public Erased previewErase(Connection tx, Subjects subjects) throws SQLException {
-    return calls(tx, "erase").erase(subjects, true);
+    return erasure(tx).erase(subjects, true);
   }
 
   /**
@@ -216,6 +212,24 @@ public final class Outbox {
     return new Calls(schema, tx);
   }
 
+  /** A timer's own row orders its writers, so the entities' rows need no lock. */
+  private Calls timers(Connection tx, String action) throws SQLException {
+    Calls calls = calls(tx, action);
+    if (rowLocks == RowLocks.ALWAYS && TestScope.fakeStore() == null) {
+      JpaHooks.INSTANCE.prepareWrite(tx, rowLocks);
+    }
+    return calls;
+  }
+
+  /** An erasure also covers the messages that wait for the commit. */
+  private Calls erasure(Connection tx) throws SQLException {
+    Calls calls = calls(tx, "erase");
+    if (TestScope.fakeStore() == null) {
+      JpaHooks.INSTANCE.prepareWrite(tx, RowLocks.NEVER);
+    }
+    return calls;
+  }
+
   private void join(Connection tx, String action) throws SQLException {
     if (tx == null && TestScope.fakeStore() != null) {
       return;
@@ -227,24 +241,19 @@ public final class Outbox {
               + " outside a transaction: the connection is in auto-commit mode. Hint: call"
               + " setAutoCommit(false) on it, or use Outbox.withoutTransactionCheck()");
     }
-    if (locksRows && TestScope.fakeStore() == null) {
-      JpaHooks.INSTANCE.lockChanged(tx);
-    }
-  }
-
-  private List<UUID> enqueueOnMySql(Connection tx, List<Message> messages) throws SQLException {
-    return MySqlEnqueue.enqueue(tx, messages.stream().map(this::encode).toList());
   }
 
   Encoded encode(Message message) {
-    return new Encoded(message, payload(message), headers(message));
+    byte[] payload = payload(message);
+    return new Encoded(message, payload, headers(message, payload));
   }
 
-  private static Map<String, String> headers(Message message) {
-    if (message.key == null && "true".equals(message.headers.get(Message.TOMBSTONE))) {
+  private static Map<String, String> headers(Message message, byte[] payload) {
+    var headers = new LinkedHashMap<>(message.headers);
+    Handled.dropInherited(headers, message, payload);
+    if (message.key == null && "true".equals(headers.get(Message.TOMBSTONE))) {
       throw new IllegalArgumentException("a tombstone needs a key. Hint: call Message.key");
     }
-    var headers = new LinkedHashMap<>(message.headers);
     if (message.type != null) {
       headers.put(Message.TYPE, message.type);
     }

@@ -54,6 +54,7 @@ public final class OutboxRecorder {
 
   /** Starts recording. The recorder reads through {@code connection} and does not close it. */
   public static OutboxRecorder start(Outbox outbox, Connection connection) throws SQLException {
+    JpaHooks.INSTANCE.prepareWrite(connection, RowLocks.NEVER);
     String sql = "select seq from {schema}.message order by seq desc limit 1";
     Schema.Reader<Long> last = row -> row.next() ? row.getLong(1) : 0L;
     long mark =
@@ -65,6 +66,7 @@ public final class OutboxRecorder {
 
   /** Returns the new messages in order: committed ones, and those of the connection's own work. */
   public List<EnqueuedMessage> messages() throws SQLException {
+    JpaHooks.INSTANCE.prepareWrite(connection, RowLocks.NEVER);
     return MySql.is(connection)
         ? MySql.query(connection, MYSQL_MESSAGES, ROLE, this::read, mark)
         : outbox.schema.query(connection, MESSAGES, ROLE, this::read, mark);

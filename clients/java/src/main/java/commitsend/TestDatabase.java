@@ -38,7 +38,12 @@ final class TestDatabase {
 
   <T> T query(ConsumerDatabase.Query<T> query) throws SQLException {
     var result = new AtomicReference<T>();
-    run(null, tx -> result.set(query.run(tx)));
+    run(
+        null,
+        tx -> {
+          JpaHooks.INSTANCE.prepareWrite(tx, RowLocks.NEVER);
+          result.set(query.run(tx));
+        });
     return result.get();
   }
 

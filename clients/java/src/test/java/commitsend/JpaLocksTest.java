@@ -20,7 +20,10 @@ import org.junit.jupiter.params.ParameterizedClass;
 import org.junit.jupiter.params.provider.EnumSource;
 import org.springframework.dao.OptimisticLockingFailureException;
 
-/** An enqueue locks the rows of changed entities, and leaves their writes to the commit. */
+/**
+ * With row locks, an enqueue locks the rows of changed entities, and leaves their writes to the
+ * commit.
+ */
 @ParameterizedClass
 @EnumSource(names = {"JPA", "HIBERNATE"})
 class JpaLocksTest {
@@ -47,16 +50,17 @@ class JpaLocksTest {
     bank.rolledBack(
         tx -> {
           bank.entities.find(Account.class, id);
-          bank.outbox().enqueue(id, 1);
+          bank.outbox().withRowLocks().enqueue(id, 1);
           bank.credit(tx, id);
           bank.outbox().withoutRowLocks().enqueue(id, 1);
-          new JdbcTransactions(bank.pool).run(other -> new Outbox().enqueue(other, id, 1));
+          new JdbcTransactions(bank.pool)
+              .run(other -> new Outbox().withRowLocks().enqueue(other, id, 1));
           Session session = bank.entities.unwrap(Session.class);
           session.setHibernateFlushMode(FlushMode.MANUAL);
-          bank.outbox().enqueue(id, 1);
+          bank.outbox().withRowLocks().enqueue(id, 1);
           assertFalse(bank.isLocked("account", "id", id));
           session.setHibernateFlushMode(FlushMode.COMMIT);
-          session.doWork(own -> new Outbox().enqueue(own, id, 1));
+          session.doWork(own -> new Outbox().withRowLocks().enqueue(own, id, 1));
           assertTrue(bank.isLocked("account", "id", id));
           assertEquals(0, bank.balance(tx, id));
         });
@@ -66,7 +70,8 @@ class JpaLocksTest {
   void entityListenerCanEnqueue() throws Exception {
     bank.transactions.run(
         tx -> {
-          bank.entities.find(Account.class, id).listener = () -> bank.outbox().enqueue(id, 1);
+          bank.entities.find(Account.class, id).listener =
+              () -> bank.outbox().withRowLocks().enqueue(id, 1);
           bank.credit(tx, id);
         });
     String messages = "select count(*) from outbox.message where topic = ?";
@@ -82,17 +87,17 @@ class JpaLocksTest {
         tx -> {
           Card changed = bank.entities.find(Card.class, issued.id);
           changed.account = null;
-          bank.outbox().enqueue(id, 1);
+          bank.outbox().withRowLocks().enqueue(id, 1);
           assertTrue(bank.isLocked("card", "issuer", issued.id.issuer()));
           changed.account = bank.entities.find(Account.class, id);
         });
     bank.transactions.run(
         tx -> {
           bank.entities.find(Card.class, issued.id).account = account;
-          account.id = bank.outbox().enqueue(id, 1).toString();
+          account.id = bank.outbox().withRowLocks().enqueue(id, 1).toString();
           assertTrue(bank.isLocked("card", "issuer", issued.id.issuer()));
           bank.entities.persist(account);
-          bank.outbox().enqueue(id, 1);
+          bank.outbox().withRowLocks().enqueue(id, 1);
           assertEquals(
               0, Server.column(tx, "select 1 from account where id = '" + account.id + "'").size());
         });
@@ -108,7 +113,7 @@ class JpaLocksTest {
           Isolation.READ_COMMITTED.set(tx);
           bank.entities.remove(bank.entities.find(Card.class, issued.id));
           bank.outside.update("update card set version = 1 where account_id = ?", id);
-          assertDoesNotThrow(() -> bank.outbox().enqueue(id, 1));
+          assertDoesNotThrow(() -> bank.outbox().withRowLocks().enqueue(id, 1));
           assertTrue(bank.isLocked("card", "account_id", id));
         };
     assertThrows(OptimisticLockingFailureException.class, () -> bank.transactions.run(removal));
@@ -120,7 +125,7 @@ class JpaLocksTest {
       bank.transactions.run(
           tx -> {
             bank.entities.remove(bank.entities.find(Bank.Summary.class, id));
-            bank.outbox().enqueue(id, 1);
+            bank.outbox().withRowLocks().enqueue(id, 1);
           });
       assertTrue(log.has("Hint: call EntityManager.flush()"));
     }

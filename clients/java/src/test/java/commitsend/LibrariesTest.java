@@ -155,6 +155,7 @@ class LibrariesTest {
 
   @Test
   void locksChangedRowsBeforeEnqueue() throws Exception {
+    Outbox outbox = new Outbox().withRowLocks();
     Message message = Message.of(id, 1);
     List<TransactionalWork<Exception>> calls =
         List.of(

@@ -49,6 +49,11 @@ public class SpringOutbox {
     return new SpringOutbox(dataSource, outbox.withoutRowLocks(), transactionRequired);
   }
 
+  /** Returns a copy that locks changed JPA entities' rows. See {@link Outbox#withRowLocks}. */
+  public SpringOutbox withRowLocks() {
+    return new SpringOutbox(dataSource, outbox.withRowLocks(), transactionRequired);
+  }
+
   /** Enqueues {@code Message.of(topic, payload)} and returns its id. */
   public UUID enqueue(String topic, Object payload) {
     return enqueue(Message.of(topic, payload));
