@@ -172,6 +172,19 @@ def test_push_drops_the_outbox_without_the_filter(project: Project) -> None:
 
 
 @on("mysql")
+def test_push_keeps_the_tables_of_a_later_release(project: Project) -> None:
+    project.shell("outbox migrate --store $DATABASE_URL")
+    later = ["later", "events_later", "inbox_later"]
+    for name in later:
+        project.db.execute(f"create table outbox_{name} (id int primary key)")
+    project.shell("drizzle-kit push --force")
+    project.set_columns("label", "settings", "pushed")
+    project.shell("drizzle-kit push --force")
+    assert "pushed" in project.columns()
+    assert [project.db.count(name) for name in later] == [0, 0, 0]
+
+
+@on("mysql")
 def test_push_works_with_a_list_of_own_tables_and_keeps_a_declared_view(project: Project) -> None:
     project.shell("outbox migrate --store $DATABASE_URL")
     own = '  tablesFilter: ["outbox_events"],\n'

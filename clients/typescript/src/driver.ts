@@ -45,12 +45,15 @@ export function isMySql(dialect: string): boolean {
 export function databaseOf<Db, Tx>(driver: OwnDriver<Db, Tx>, db: Db): Database<Tx> {
   const dialect = driver.dialect(db);
   const supported = isSupported(dialect);
-  return publish<Tx>({
-    dialect: dialect === "mysql" ? dialect : "postgresql",
-    query: (tx, statement) =>
-      supported ? driver.query(tx, statement) : Promise.reject(unsupported(dialect)),
-    // The fake also runs on SQLite, which has no levels.
-    unchecked: (work, options) => driver.transaction(db, work, supported ? options : {}),
-    ...(supported && driver.shortcuts?.(db)),
-  });
+  return publish<Tx>(
+    {
+      dialect: dialect === "mysql" ? dialect : "postgresql",
+      query: (tx, statement) =>
+        supported ? driver.query(tx, statement) : Promise.reject(unsupported(dialect)),
+      // The fake also runs on SQLite, which has no levels.
+      unchecked: (work, options) => driver.transaction(db, work, supported ? options : {}),
+      ...(supported && driver.shortcuts?.(db)),
+    },
+    supported ? (Object(db) as object) : undefined,
+  );
 }

@@ -1,5 +1,23 @@
 /** Settings for `drizzle.config.ts`. */
 import { mysqlTables } from "./scripts";
 
-/** Hides the outbox's tables on MySQL from `drizzle-kit push` and `pull`. */
-export const tablesFilter: string[] = mysqlTables().map((name) => `!${name}`);
+/**
+ * Hides this release's tables on MySQL from `drizzle-kit push` and `pull`, and each further table of
+ * the inbox. `tablesFilterExcept` also hides every other table that a later release adds.
+ */
+export const tablesFilter: string[] = [...mysqlTables(), "outbox_inbox_*"].map(
+  (name) => `!${name}`,
+);
+
+/** Hides every table whose name starts with `outbox_`, except for these tables of your own. */
+export function tablesFilterExcept(...own: string[]): string[] {
+  for (const name of own) {
+    if (!/^outbox_\w+$/.test(name) || mysqlTables().includes(name)) {
+      throw new TypeError(
+        `"${name}" cannot be an exception. Hint: name only your own tables that start with outbox_`,
+      );
+    }
+  }
+  const rests = own.map((name) => name.slice("outbox_".length));
+  return [rests.length > 0 ? `!outbox_!(${rests.join("|")})` : "!outbox_*"];
+}

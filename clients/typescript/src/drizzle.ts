@@ -6,6 +6,7 @@ import { databaseOf } from "./driver";
 import { clientOf, driver, query } from "./drivers/drizzle";
 import * as mysql2 from "./drivers/mysql2";
 import * as pg from "./drivers/pg";
+import { Savepoints, takeTurns } from "./savepoints";
 import { execute, publish, shortcuts, unchecked } from "./transaction";
 
 /**
@@ -78,15 +79,19 @@ export function database<Tx extends DrizzleConnection>(
       : databaseOf(pg.driver, pool as Pool)
   ) as Database<object>;
   const own = shortcuts(inner);
-  const open = (client: object): Promise<Tx> =>
-    adopt(client, wrap as (client: object) => DrizzleDatabase<Tx>);
+  const within = async <T>(client: object, work: (tx: Tx) => Promise<T>): Promise<T> => {
+    const savepoints = new Savepoints();
+    const tx = await adopt(client, wrap as (client: object) => DrizzleDatabase<Tx>, savepoints);
+    takeTurns(savepoints, tx);
+    const result = await work(tx);
+    savepoints.check();
+    return result;
+  };
   return publish<Tx>({
     dialect: inner.dialect ?? "postgresql",
     query,
-    transaction: (work, options) =>
-      inner.transaction(async (client) => await work(await open(client)), options),
-    unchecked: (work, options) =>
-      unchecked(inner, async (client) => await work(await open(client)), options),
+    transaction: (work, options) => inner.transaction((client) => within(client, work), options),
+    unchecked: (work, options) => unchecked(inner, (client) => within(client, work), options),
     connectionId: (tx) => own.connectionId?.(clientOf(tx)),
     reserved: own.reserved,
     listener: own.listener,
@@ -98,7 +103,7 @@ export function database<Tx extends DrizzleConnection>(
           inner,
           {
             ...plan,
-            work: async (client, rows) => await plan.work(await open(client), rows),
+            work: (client, rows) => within(client, (tx) => plan.work(tx, rows)),
           },
           options,
         ),
@@ -110,12 +115,14 @@ export function database<Tx extends DrizzleConnection>(
 async function adopt<Tx>(
   client: object,
   wrap: (client: object) => DrizzleDatabase<Tx>,
+  savepoints: Savepoints,
 ): Promise<Tx> {
   let opening = true;
   const send = (request: { text?: string; sql?: string }, ...rest: unknown[]): unknown => {
     if (opening && /^(begin|commit)$/.test(request.text ?? request.sql ?? "")) {
       return Promise.resolve(Object.assign([{}], { rows: [] }));
     }
+    savepoints.note(request.text ?? request.sql);
     return (client as { query(...parameters: unknown[]): unknown }).query(request, ...rest);
   };
   const view = new Proxy(client, {

@@ -114,6 +114,17 @@ export function isConflict(error: unknown): boolean {
   );
 }
 
+/** Returns whether PostgreSQL or PgBouncer has denied a connection, because it has too many. */
+export function isOutOfConnections(error: unknown): boolean {
+  return (
+    sqlState(error) === "53300" ||
+    chain(error).some(
+      ({ code, message }) =>
+        code === "P2037" || (code === "08P01" && /no more connections/.test(String(message))),
+    )
+  );
+}
+
 const discarding = new WeakSet<object>();
 
 /** Marks an error, so that the connection whose transaction it ends is closed and not reused. */

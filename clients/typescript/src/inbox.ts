@@ -12,6 +12,7 @@ import {
 import { EndedTransactionError } from "./errors";
 import { activeFake, type Fake } from "./fake-switch";
 import { ANY_TRANSACTION, guardOnPostgres } from "./guard";
+import { currentHandling, currentLog, runAsHandler } from "./handling";
 import * as mysql from "./mysql";
 import {
   explainAborted,
@@ -41,12 +42,16 @@ export async function applyOnce<Tx>(
 ): Promise<boolean> {
   rejectUnknown(rest);
   const options = { isolation: handlerIsolation(isolation) };
+  const handle = (tx: Tx): Promise<void> =>
+    runAsHandler({ messages: currentHandling()?.messages ?? [], tx, log: currentLog() }, () =>
+      handler(tx),
+    );
   const fake = activeFake();
   if (fake) {
     return await database.transaction((tx) =>
       fake.atomically(async () => {
         if (!acceptOnFake(fake, entry)) return false;
-        await handler(tx);
+        await handle(tx);
         return true;
       }),
     );
@@ -55,13 +60,13 @@ export async function applyOnce<Tx>(
     const query: Query = (statement) => database.query(tx, statement);
     if (database.dialect === "mysql") {
       if (!(await acceptOnMySql(query, entry))) return false;
-      await intactOnMySql(query, async () => await handler(tx), tx);
+      await intactOnMySql(query, () => handle(tx), tx);
       return true;
     }
     const statement = (within: string): Statement => acceptOnPostgres(entry, within);
     const { value, xid } = await guardOnPostgres(query, statement, ANY_TRANSACTION);
     if (value !== "true") return false;
-    await handler(tx);
+    await handle(tx);
     await prepareCommit(query, xid);
     return true;
   };

@@ -11,6 +11,7 @@ export type { Health, HealthState } from "./consumer/health";
 export { messageId } from "./consumer/identity";
 export type { Logger } from "./consumer/log";
 export type { Message, TypedMessage } from "./consumer/message";
+export type { JsonOptions } from "./consumer/numbers";
 export type {
   BatchConsumerOptions,
   ConsumerOptions,

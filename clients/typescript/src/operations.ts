@@ -16,6 +16,7 @@ import { acceptOnFake, acceptOnMySql, acceptOnPostgres, type InboxEntry } from "
 import * as mysql from "./mysql";
 import { encode, type MessageOptions, type OutgoingMessage } from "./outgoing";
 import { type EnqueuedMessage, lastSeq, storedAfter, type Table, timerNamed } from "./recorder";
+import { noteWrite } from "./savepoints";
 import { cancelTimer, setTimer, type TimerOptions } from "./timers";
 import { hasDefaultLevel } from "./transaction";
 
@@ -109,6 +110,7 @@ export function operations<Tx extends object>(driver: OwnDriver<Tx>): Operations
       const dialect = driver.dialect(tx);
       const known = anywhere ? "yes" : (driver.inTransaction?.(tx) ?? "ask");
       if (known === "no") throw new OutsideError();
+      noteWrite(tx);
       if (isMySql(dialect)) {
         return await write.onMySql((statement) =>
           known === "ask"

@@ -2,6 +2,8 @@
 import { types } from "node:util";
 import { checkText, checkUuid, rejectUnknown } from "./checks";
 import { typeHeader } from "./event-type";
+import { withoutInherited } from "./follow-up";
+import { currentHandling } from "./handling";
 import { bytesOf, isBytes, portableJson, usualJson } from "./json";
 import { traceHeaders } from "./tracing";
 
@@ -66,14 +68,20 @@ export function encode(message: OutgoingMessage): EncodedMessage {
     throw new TypeError("a tombstone requires a key and a null payload");
   }
   const [bytes, defaultType] = encodePayload(tombstone ? new Uint8Array() : payload, portable);
+  const storedKey = key == null ? null : encodeKey("key", key);
+  const handled = headers && currentHandling()?.messages;
+  const given = withTrace(headers ?? {});
+  const own = handled
+    ? withoutInherited(given, { payload: bytes, key: storedKey, type }, handled)
+    : given;
   return {
     topic: checkText("topic", topic),
     payload: bytes.toString("base64"),
     content_type: checkText("contentType", contentType ?? defaultType),
-    key: key == null ? null : encodeKey("key", key),
+    key: storedKey,
     headers: {
-      ...withTrace(headers ?? {}),
-      ...typeHeader(type, headers),
+      ...own,
+      ...typeHeader(type, own),
       ...(types.isUint8Array(key) && { "outbox-key-encoding": "base64" }),
       ...(tombstone && { "outbox-tombstone": "true" }),
     },

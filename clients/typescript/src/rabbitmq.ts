@@ -11,6 +11,11 @@ import { describe } from "./errors";
 
 /** A message that was delivered this often leaves the queue, before the queue's limit drops it. */
 const MAX_DELIVERIES = 5;
+/**
+ * A message that has waited this long leaves too. At its `consumer_timeout`, by default 30 minutes,
+ * RabbitMQ would close the channel under the running handlers.
+ */
+const MAX_WAIT_MS = 300_000;
 /** How soon the source notices a pause, and its end. */
 const PAUSE_CHECK_MS = 500;
 
@@ -113,12 +118,14 @@ async function readQueue(
       if (delivery === null) {
         lost.abort(new Error(`the server canceled the subscription to queue "${queue}"`));
       } else if (!reader.stopping.aborted) {
+        const isWorn = Number(delivery.properties.headers?.["x-delivery-count"]) >= MAX_DELIVERIES;
         reader.submit({
           message: decode(queue, delivery, reader.idHeader),
           partition: 0,
           offset: "0",
           revoked: lost.signal,
-          mustLeave: Number(delivery.properties.headers?.["x-delivery-count"]) >= MAX_DELIVERIES,
+          mustLeave: isWorn,
+          leavesAt: performance.now() + MAX_WAIT_MS,
           acknowledge() {
             try {
               channel.ack(delivery);

@@ -12,6 +12,7 @@ import {
   type Statement,
   type TransactionOptions,
 } from "./database";
+import { checkDefaultLevel } from "./default-level";
 import {
   BrokenTransactionError,
   EndedTransactionError,
@@ -20,6 +21,7 @@ import {
   sqlState,
 } from "./errors";
 import { activeFake } from "./fake-switch";
+import { currentHandling, warnNotJoined } from "./handling";
 import type { Reserved } from "./reserved";
 
 /** A local setting lasts as long as its transaction. Unlike a query, SET takes no snapshot. */
@@ -93,9 +95,13 @@ const originals = new WeakMap<object, unknown>();
 /** Carries the consumer's options through a copy whose `transaction` drops them. */
 const requested = new AsyncLocalStorage<OwnOptions | undefined>();
 
-/** Returns the public part of a database. Without `transaction`, it adds checks to `unchecked`. */
+/**
+ * Returns the public part of a database. Without `transaction`, it adds checks to `unchecked`.
+ * With a `pool`, it warns of that pool's default level.
+ */
 export function publish<Tx>(
   own: Omit<OwnDatabase<Tx>, "transaction"> & Partial<Pick<Database<Tx>, "transaction">>,
+  pool?: object,
 ): Database<Tx> {
   const intact = own.dialect === "mysql" ? intactOnMySql : intactOnPostgres;
   const database: Database<Tx> = {
@@ -104,7 +110,15 @@ export function publish<Tx>(
     async transaction(given, { isolation = requested.getStore()?.isolation, ...rest } = {}) {
       rejectUnknown(rest);
       if (isolation !== undefined) checkChoice("isolation", isolation, ...ISOLATIONS);
-      const work: typeof given = isolation ? given : (tx) => atDefaultLevel(tx, given);
+      const isUsers = requested.getStore() === undefined && activeFake() === undefined;
+      const work: typeof given = async (tx) => {
+        if (isUsers) checkJoined(tx);
+        if (isolation) return await given(tx);
+        if (isUsers && pool) {
+          await checkDefaultLevel(pool, own.dialect === "mysql", (each) => own.query(tx, each));
+        }
+        return await atDefaultLevel(tx, given);
+      };
       const checked: typeof work = (tx) =>
         intact(
           (statement) => own.query(tx, statement),
@@ -121,6 +135,12 @@ export function publish<Tx>(
   };
   originals.set(database, own);
   return database;
+}
+
+function checkJoined(tx: unknown): void {
+  const handlers = currentHandling()?.tx;
+  if (handlers === undefined || handlers === tx) return;
+  warnNotJoined("database(...).transaction", "pass the handler's tx to the service");
 }
 
 const withDefaultLevel = new Set<unknown>();

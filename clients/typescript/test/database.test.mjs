@@ -4,8 +4,10 @@ import "./transactions.mjs";
 import "./inbox.mjs";
 import "./consumer.mjs";
 import "./listener.mjs";
+import "./surroundings.mjs";
 import pg from "pg";
 import { testCalls } from "./calls.mjs";
+import { testNested } from "./nested.mjs";
 import { testQueue } from "./queue.mjs";
 import { testScenarios } from "./scenarios.mjs";
 import { testSlowHandlers } from "./slow-handlers.mjs";
@@ -45,6 +47,7 @@ testTestOutbox("PostgreSQL", libraries, {
   addDestination: `insert into outbox.destination (name, publisher, config)
                    values ('d', 'd', '${JSON.stringify(destination)}')`,
 });
+testNested("PostgreSQL", libraries, async (name) => Number(await hasEffect(name)));
 testTypeOrm("PostgreSQL", libraries.TypeORM);
 testScenarios("PostgreSQL", {
   url,

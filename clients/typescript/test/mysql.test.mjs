@@ -11,6 +11,7 @@ import mysql from "mysql2/promise";
 import { PrismaClient } from "../build/prisma-mysql/index.js";
 import { testCalls } from "./calls.mjs";
 import { closeAll, mariaDbAdapter, openAll, PRISMA_LIMITS as LIMITS } from "./libraries.mjs";
+import { testNested } from "./nested.mjs";
 import { testQueue } from "./queue.mjs";
 import { testScenarios } from "./scenarios.mjs";
 import { testSlowHandlers } from "./slow-handlers.mjs";
@@ -285,6 +286,7 @@ testSlowHandlers("MySQL", libraries, {
   sleepers: async () => (await admin.query(running, [own, sleep]))[0].length,
   effects,
 });
+testNested("MySQL", libraries, effects);
 testTypeOrm("MySQL", libraries.TypeORM);
 testScenarios("MySQL", {
   url,

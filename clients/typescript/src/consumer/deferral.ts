@@ -6,14 +6,12 @@ import { forAttempt } from "./message";
 import type { DeadLetter, Settings } from "./options";
 import type { State } from "./state";
 import type { Deferred } from "./store";
-import { backoff, TIMED_OUT, within } from "./waiting";
+import { TIMED_OUT, within } from "./waiting";
 
 /** How long a broker's job waits in memory for its key's queued messages. */
 const MAX_DRAINING_MS = 5000;
 const MIN_DRAINING_PAUSE_MS = 10;
 const MAX_DRAINING_PAUSE_MS = 500;
-/** The most jobs that one transaction moves. It locks their lane meanwhile. */
-const MAX_MOVED = 64;
 
 /**
  * Withdraws the deferrals of a broker's jobs whose keys are about to leave the queue. A busy key
@@ -32,8 +30,8 @@ export async function waitForDrainingKeys<Tx>(state: State<Tx>, jobs: Job[]): Pr
       for (const job of lane) job.deferral = undefined;
       head.pauseMs = Math.min(MIN_DRAINING_PAUSE_MS + waited, MAX_DRAINING_PAUSE_MS);
       state.fetchSoon();
-    } else if (state.store.hasQueue) {
-      head.movesLane = true;
+    } else {
+      state.store.moveLane(head);
     }
   });
 }
@@ -43,10 +41,11 @@ export async function deferAll<Tx>(state: State<Tx>, jobs: Job[]): Promise<boole
   const { store, connections } = state;
   // A transaction that locked several lanes could deadlock with another worker's.
   for (const lane of byLane(jobs)) {
-    if (store.hasQueue && lane.every(({ deferral }) => deferral === "without error")) {
+    if (lane.every(({ deferral }) => deferral === "without error")) {
       while (lane[0] && !isRevoked(lane[0]) && !state.drained.aborted) {
-        const moved = lane.splice(0, MAX_MOVED);
+        const moved = lane.splice(0, store.maxMoved);
         const results = await connections.use(() => store.requeueAll(moved));
+        if (results.some(({ outcome }) => outcome === "full")) return false;
         for (const [n, job] of moved.entries()) await deferred(state, job, results[n] as Deferred);
       }
     } else {
@@ -62,20 +61,9 @@ function byLane(jobs: Job[]): Job[][] {
   return [...lanes.values()];
 }
 
-/** Returns null if no attempt follows, or if the database chooses the delay. */
-function retryDelay<Tx>({ settings, store }: State<Tx>, job: Job, failure: Failure): number | null {
-  const { permanent, postponement } = failure;
-  if (permanent) return null;
-  if (postponement !== undefined && store.hasQueue) {
-    return postponement === "outage" ? null : postponement;
-  }
-  const { initialBackoffMs, maxBackoffMs } = settings;
-  return Math.ceil(backoff((job.attempts ?? 0) + 1, initialBackoffMs, maxBackoffMs));
-}
-
 async function defer<Tx>(state: State<Tx>, job: Job): Promise<boolean> {
   const failure = typeof job.deferral === "object" ? job.deferral : undefined;
-  const retryMs = failure ? retryDelay(state, job, failure) : null;
+  const retryMs = failure ? state.store.retryDelay(job, failure) : null;
   const result = await state.connections.use(() =>
     failure
       ? state.store.requeueFailed(job, failure, retryMs)

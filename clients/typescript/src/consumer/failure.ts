@@ -7,6 +7,7 @@ import {
   UnavailableError,
   UnknownTypeError,
 } from "../errors";
+import { storedType } from "./activity";
 import type { Failure, Job } from "./job";
 import type { Settings } from "./options";
 import { backoff } from "./waiting";
@@ -35,6 +36,7 @@ export function classify<Tx>(settings: Settings<Tx>, fault: Fault, jobs: Job[]):
   // On MySQL, a deadlock ends the transaction too.
   if (fault.ended && !isMySql) return { ...failure, permanent: true, ended: true };
   if (error instanceof UnknownTypeError && settings.onUnknownType === "retry") {
+    if (settings.warnsOfUnknownTypes && jobs.length === 1) explainWait(settings, jobs[0] as Job);
     return unknownType(settings, { ...failure, unknownType: true }, jobs);
   }
   if (error instanceof RetryAfterError) {
@@ -77,6 +79,22 @@ function textOf({ error, ended }: Fault, isMySql: boolean): string {
     "the handler ended its transaction, so part of its effect may be stored. " +
     `Hint: ${hint}${reported}`
   );
+}
+
+function explainWait<Tx>({ logger }: Settings<Tx>, job: Job): void {
+  const type = storedType(job);
+  logger.warnOnce(
+    "unknown type",
+    type,
+    `event type "${type}" has no handler, so the key of each such message waits while it is ` +
+      "retried. Hint: add a handler, ignore the type with .ignore(), or set onUnknownType to " +
+      '"dead_letter" as in release 1.1.0, or to "retry"',
+  );
+}
+
+/** Returns the size of the largest batch that the jobs of a failed batch may join. */
+export function splitLimit(batch: number): number {
+  return Math.floor(batch / 2);
 }
 
 /** A batch is split first, and an old message fails like any other. */

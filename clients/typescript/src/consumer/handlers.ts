@@ -1,8 +1,10 @@
 /** A table of handlers by event type. */
-import { checkFunction } from "../checks";
+import { checkFunction, rejectUnknown } from "../checks";
 import { describe, PermanentError, UnknownTypeError } from "../errors";
 import { checkType, withType } from "../event-type";
+import { currentLog } from "../handling";
 import { type Message, strictUtf8, type TypedMessage } from "./message";
+import { checkUnsafeNumbers, type JsonOptions, parsePayload, type UnsafeNumbers } from "./numbers";
 import { parserOf, type Validator } from "./validator";
 
 /** Applies one message. */
@@ -28,7 +30,12 @@ export interface Handlers<Tx> {
 type NoInfer<T> = [T][T extends unknown ? 0 : never];
 
 /** Returns an empty table. `Tx` is the transaction of your database library, or a `Delivery`. */
-export function handlers<Tx = unknown>(): Handlers<Tx> {
+export function handlers<Tx = unknown>({
+  unsafeNumbers,
+  ...unknown
+}: JsonOptions = {}): Handlers<Tx> {
+  rejectUnknown(unknown);
+  const mode = checkUnsafeNumbers(unsafeNumbers);
   const entries = new Map<string, Handler<Tx>>();
   let fallback: Handler<Tx> | undefined;
 
@@ -55,7 +62,7 @@ export function handlers<Tx = unknown>(): Handlers<Tx> {
     on(type: string, ...rest: unknown[]) {
       const parse = rest.length > 1 ? parserOf(rest[0]) : (value: unknown) => value;
       const handler = checkFunction("handler", rest.at(-1) as EventHandler<unknown, Tx>);
-      add(type, async (message, tx) => handler(await read(message, parse), tx, message));
+      add(type, async (message, tx) => handler(await read(message, mode, parse), tx, message));
       return table;
     },
     ignore(...types: string[]) {
@@ -71,10 +78,15 @@ export function handlers<Tx = unknown>(): Handlers<Tx> {
   return table;
 }
 
-async function read(message: TypedMessage, parse: (value: unknown) => unknown): Promise<unknown> {
+async function read(
+  message: TypedMessage,
+  mode: UnsafeNumbers,
+  parse: (value: unknown) => unknown,
+): Promise<unknown> {
   try {
     if (message.tombstone) throw new Error("the message is a tombstone");
-    return await parse(JSON.parse(strictUtf8.decode(message.payload)));
+    const json = strictUtf8.decode(message.payload);
+    return await parse(parsePayload(json, mode, message.type, currentLog()));
   } catch (cause) {
     throw new PermanentError(
       `the payload of event type "${message.type}" is not a valid value: ${describe(cause)}`,

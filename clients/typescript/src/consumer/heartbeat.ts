@@ -1,7 +1,6 @@
 /** The calls of one heartbeat's transaction. */
 import type { Query, Statement } from "../database";
 import type { Argument } from "./calls";
-import { firstText } from "./rows";
 import type { Store } from "./store";
 
 export type HeartbeatEvent = "start" | "alive" | "progress" | "stopping" | "stop";
@@ -18,7 +17,6 @@ interface Heartbeat {
   report: string;
 }
 
-/** An older schema returns only `careful`. */
 export interface Response {
   careful: boolean;
   paused?: boolean;
@@ -27,18 +25,11 @@ export interface Response {
 }
 
 export function sendHeartbeat<Tx>(store: Store<Tx>, heartbeat: Heartbeat): Promise<Response> {
-  const { progress, report } = heartbeat;
+  const { event, lost, progress, report } = heartbeat;
   const work = async (query: Query): Promise<Response> => {
     if (progress) await query(progressCall(store, progress));
-    const careful = ["true", "1"].includes(firstText(await query(heartbeatCall(store, heartbeat))));
-    if (!store.hasRuns) return { careful };
-    const rows = await query(
-      store.call("inbox_run_report", [
-        ["uuid", store.run],
-        ["text", report],
-      ]),
-    );
-    return { ...(JSON.parse(firstText(rows)) as object), careful };
+    const careful = await store.heartbeat(query, event, lost);
+    return { ...(await store.report(query, report)), careful };
   };
   return store.reserved?.transaction(store.isMySql, work) ?? store.transaction(work);
 }
@@ -50,20 +41,5 @@ function progressCall<Tx>(store: Store<Tx>, { waitsSince, waiting }: Progress): 
     ["bigint", waiting ?? null],
     ["text", store.settings.instance],
     ...(store.isMySql ? [noRate, noRate] : []),
-  ]);
-}
-
-function heartbeatCall<Tx>(store: Store<Tx>, { event, lost }: Heartbeat): Statement {
-  const instance: Argument = ["text", store.settings.instance];
-  if (!store.hasRuns) {
-    const known = event === "stopping" ? "alive" : event;
-    return store.call("inbox_heartbeat", [instance, ["text", known], ["bigint", lost]]);
-  }
-  return store.call("inbox_run_heartbeat", [
-    instance,
-    ["uuid", store.run],
-    ["text", event],
-    ["bigint", lost],
-    ["integer", store.settings.reportIntervalMs],
   ]);
 }

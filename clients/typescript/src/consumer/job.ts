@@ -50,12 +50,19 @@ export interface Job {
   pauses: number;
   /** How long its lane waits in memory after this batch, instead of a backoff. */
   pauseMs?: number | undefined;
+  /** Set if only this process knows that it is postponed. */
+  postponedInMemory?: true;
   /** `skipped` is for a message from the queue that may still be there. */
   status: "open" | "finished" | "skipped";
 }
 
 export function isRevoked({ delivery }: Job): boolean {
   return delivery?.revoked.aborted ?? false;
+}
+
+/** Whether the broker will not wait much longer for its acknowledgement. */
+export function isOverdue({ delivery }: Job): boolean {
+  return delivery?.leavesAt !== undefined && delivery.leavesAt <= performance.now();
 }
 
 export function hasDeferral({ deferral }: Job): boolean {

@@ -44,11 +44,6 @@ export class Lanes {
     return lane;
   }
 
-  has(job: Job): boolean {
-    const jobs = this.byName.get(laneOf(job))?.jobs;
-    return jobs?.some(({ reference }) => reference === job.reference) ?? false;
-  }
-
   /** Removes the jobs that are `over` from the first `count` of a lane. */
   remove(lane: Lane, count: number, over: (job: Job) => boolean): void {
     const kept: Job[] = [];

@@ -87,5 +87,6 @@ export class Leases<Tx> {
 
 /** Whether a new fetch of the job would lose what is known about it, or its turn to run alone. */
 function mustStay(job: Job): boolean {
-  return job.alone || Boolean(job.deferral ?? job.suspectedCommit ?? job.split ?? job.called);
+  const { deferral, suspectedCommit, split, called, postponedInMemory } = job;
+  return job.alone || Boolean(deferral ?? suspectedCommit ?? split ?? called ?? postponedInMemory);
 }

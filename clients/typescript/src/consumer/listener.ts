@@ -1,6 +1,7 @@
 /** Receives the relay's wake-up notifications, on a connection outside the application's pool. */
+import { randomUUID } from "node:crypto";
 import type { Database } from "../database";
-import { rootMessage } from "../errors";
+import { isOutOfConnections, rootMessage } from "../errors";
 import { shortcuts } from "../transaction";
 import { backoff, inTime, sleep } from "./waiting";
 
@@ -9,6 +10,9 @@ const LISTEN = "listen outbox_inbox";
 const CHECK_INTERVAL_MS = 15_000;
 const MIN_RECONNECT_MS = 1000;
 const MAX_RECONNECT_MS = 30_000;
+/** How long the listener leaves its slot to others, once the server had none left. */
+const GIVE_WAY_MS = 300_000;
+const PROBE_TIMEOUT_MS = 2000;
 
 export interface ListenerConnection {
   /** Whether the backend has the process ID of the handshake. A pooler invents that one. */
@@ -32,6 +36,8 @@ interface Subscriber {
   /** Called after its notification, and when `isListening` changes. */
   wake(): void;
   log(message: string): void;
+  /** Notifies a channel from another connection. Set if the user has named the listener's. */
+  readonly notify?: ((channel: string) => Promise<void>) | undefined;
 }
 
 const byPool = new WeakMap<object, Listener>();
@@ -65,11 +71,25 @@ export class Listener {
   private stopper: AbortController | undefined;
   /** The `closing` of the last connection that has listened. */
   private current: AbortSignal | undefined;
+  /** Aborts when the listener must give way. */
+  private displaced: AbortController | undefined;
+  private probe: { channel: string; arrived: AbortController } | undefined;
+  private hasPassedProbe = false;
 
   constructor(private readonly connect: Connect) {}
 
   get isListening(): boolean {
     return this.current?.aborted === false;
+  }
+
+  /** Whether it listens through a proxy. */
+  get isProxied(): boolean {
+    return this.isListening && this.hasPassedProbe;
+  }
+
+  /** Closes the connection for some minutes, because another one needs its slot. */
+  giveWay(): void {
+    this.displaced?.abort();
   }
 
   /** Connects in the background. The connection closes with its last subscriber. */
@@ -94,28 +114,57 @@ export class Listener {
     while (!stopping.aborted) {
       const closer = new AbortController();
       const close = (): void => closer.abort();
+      const displaced = (this.displaced = new AbortController()).signal;
+      displaced.addEventListener("abort", close);
       stopping.addEventListener("abort", close);
       try {
         const connection = await inTime(this.open(closer.signal, close));
         if (connection === undefined) return;
-        if (!(await inTime(connection.isDirect()))) {
+        if (!(await this.receivesOn(connection, closer.signal))) {
           return log("it connects through a pooler. Hint: set `listen` to a direct connection");
         }
         await inTime(connection.run(LISTEN));
         failures = 0;
         await this.untilLost(connection, closer.signal);
       } catch (error) {
-        if (++failures === 1) log(`it cannot listen for now: ${rootMessage(error)}`);
+        if (isOutOfConnections(error)) this.giveWay();
+        if (!displaced.aborted && ++failures === 1)
+          log(`it cannot listen for now: ${rootMessage(error)}`);
       } finally {
         stopping.removeEventListener("abort", close);
         close();
       }
-      await sleep(backoff(failures + 1, MIN_RECONNECT_MS, MAX_RECONNECT_MS), stopping);
+      await sleep(backoff(failures + 1, MIN_RECONNECT_MS, MAX_RECONNECT_MS), stopping, displaced);
+      if (!displaced.aborted) continue;
+      log(
+        "the database has no connection to spare. It listens again in " +
+          `${GIVE_WAY_MS / 60_000} minutes. Hint: allow more connections, or set \`listen: false\``,
+      );
+      await sleep(GIVE_WAY_MS, stopping);
     }
+  }
+
+  /** Some proxies that keep a session invent a process ID too. Only a notification shows that. */
+  private async receivesOn(connection: ListenerConnection, closing: AbortSignal): Promise<boolean> {
+    this.hasPassedProbe = false;
+    if (await inTime(connection.isDirect())) return true;
+    const notify = [...this.subscribers].find((each) => each.notify)?.notify;
+    if (notify === undefined) return false;
+    const channel = `outbox_probe_${randomUUID().replaceAll("-", "")}`;
+    const { arrived } = (this.probe = { channel, arrived: new AbortController() });
+    await inTime(connection.run(`listen ${channel}`));
+    await inTime(notify(channel));
+    await sleep(PROBE_TIMEOUT_MS, arrived.signal, closing);
+    // A pooler may pass the notification on once this connection has a session again.
+    const hasArrived = arrived.signal.aborted;
+    await inTime(connection.run(`unlisten ${channel}`));
+    closing.throwIfAborted();
+    return (this.hasPassedProbe = hasArrived);
   }
 
   private open(closing: AbortSignal, onLost: () => void): ReturnType<Connect> {
     const onNotification = (payload: string): void => {
+      if (payload === this.probe?.channel) this.probe.arrived.abort();
       for (const each of this.subscribers) if (each.payload === payload) each.wake();
     };
     return this.connect({ closing, onNotification, onLost });

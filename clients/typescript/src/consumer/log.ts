@@ -1,6 +1,8 @@
 /** The consumer's log output. */
 
 const REPEAT_AFTER_MS = 10_000;
+/** Subjects may come from messages, so there is a limit for each kind of warning. */
+const MAX_SUBJECTS = 100;
 
 /** `console`, pino, winston and NestJS loggers all fit. */
 export interface Logger {
@@ -13,9 +15,10 @@ export interface Logger {
 /** Adds the consumer's name to each line. */
 export class Log implements Logger {
   private readonly warnedAt = new Map<string, number>();
+  private readonly warned = new Map<string, Set<string>>();
 
   constructor(
-    private readonly consumer: string,
+    private readonly consumer: string | undefined,
     private readonly logger: Logger,
   ) {}
 
@@ -44,10 +47,22 @@ export class Log implements Logger {
     this.warn(message);
   }
 
+  /** Logs one warning of this kind about `subject`. */
+  warnOnce(kind: string, subject: string, message: string): void {
+    if (!this.wouldWarn(kind, subject)) return;
+    this.warned.set(kind, (this.warned.get(kind) ?? new Set<string>()).add(subject));
+    this.warn(message);
+  }
+
+  wouldWarn(kind: string, subject: string): boolean {
+    const subjects = this.warned.get(kind);
+    return subjects === undefined || (subjects.size < MAX_SUBJECTS && !subjects.has(subject));
+  }
+
   /** Indents each line, so that none can pass for a log entry. `traceOf` has escaped the rest. */
   trace(messageId: string, trace: string | undefined): void {
     if (trace === undefined) return;
-    const heading = oneLine(`consumer "${this.consumer}": stack trace of message ${messageId}:`);
+    const heading = oneLine(`${this.name}: stack trace of message ${messageId}:`);
     this.logger.warn([heading, ...trace.split("\n")].join("\n  "));
   }
 
@@ -61,15 +76,22 @@ export class Log implements Logger {
     this.write(level, ` stopped: ${cause}`);
   }
 
+  private get name(): string {
+    return this.consumer === undefined ? "commitsend" : `consumer "${this.consumer}"`;
+  }
+
   private write(level: keyof Logger, text: string): void {
     const { logger } = this;
-    const line = oneLine(`consumer "${this.consumer}"${text}`);
+    const line = oneLine(`${this.name}${text}`);
     if (level !== "info") logger[level](line);
     // `console.info` would write into the application's standard output.
     else if (logger.info && logger !== console) logger.info(line);
     else logger.warn(line);
   }
 }
+
+/** For warnings outside a consumer. */
+export const processLog = new Log(undefined, console);
 
 /** An error can quote a payload, which must not forge a line of the log output. */
 export function oneLine(text: string): string {

@@ -1,6 +1,8 @@
 import { types } from "node:util";
 import { describe, PermanentError } from "../errors";
-import { withType } from "../event-type";
+import { typeOf, withType } from "../event-type";
+import { currentLog } from "../handling";
+import { checkUnsafeNumbers, type JsonOptions, parsePayload } from "./numbers";
 
 /** A message as a handler receives it. */
 export interface Message {
@@ -26,7 +28,7 @@ export interface Message {
   readonly tombstone: boolean;
   /** Parses the payload. Throws `PermanentError` if it is not JSON. The type is not checked. */
   // eslint-disable-next-line @typescript-eslint/no-unnecessary-type-parameters -- spares a cast
-  json<T = unknown>(): T;
+  json<T = unknown>(options?: JsonOptions): T;
 }
 
 /** A message that this package has built. */
@@ -58,9 +60,11 @@ export function forAttempt(received: Received, attempt: number): TypedMessage {
     tombstone: received.tombstone,
     attempt,
     keyText: received.key?.toString() ?? null,
-    json() {
+    json(options) {
+      const mode = checkUnsafeNumbers(options?.unsafeNumbers);
       try {
-        return JSON.parse(strictUtf8.decode(received.payload)) as never;
+        const json = strictUtf8.decode(received.payload);
+        return parsePayload(json, mode, typeOf(received), currentLog()) as never;
       } catch (cause) {
         throw new PermanentError(`the payload is not valid JSON: ${describe(cause)}`, { cause });
       }

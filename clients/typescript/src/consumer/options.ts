@@ -8,6 +8,7 @@ import {
   rejectUnknown,
 } from "../checks";
 import { type Database, type Isolation, schemaOf, type SchemaOption } from "../database";
+import { runAsHandler } from "../handling";
 import { inTraceContext } from "../tracing";
 import { handlerIsolation, type HandlerIsolation } from "../transaction";
 import type { Delivery } from "./delivery";
@@ -139,6 +140,10 @@ export type Settings<Tx> = Pick<AnyOptions<Tx>, WithoutDefault> & {
   listener: Listener | undefined;
   isolation: Isolation | undefined;
   topics: readonly string[];
+  /** Whether the user has named the listener's connection. */
+  listensExplicitly: boolean;
+  /** Whether the user has left `onUnknownType` to its default. */
+  warnsOfUnknownTypes: boolean;
 };
 
 export function settingsOf<Tx>({
@@ -161,7 +166,7 @@ export function settingsOf<Tx>({
   shutdownTimeoutMs = 10_000,
   handlerTimeoutMs = 600_000,
   onDead = "skip",
-  onUnknownType = "retry",
+  onUnknownType,
   onDeadLetter,
   maxPending = 1000,
   progressIntervalMs = 10_000,
@@ -195,20 +200,30 @@ export function settingsOf<Tx>({
   if (inboxRetentionMs !== undefined) {
     checkInteger("inboxRetentionMs", inboxRetentionMs, 1, Number.MAX_SAFE_INTEGER);
   }
+  const log = new Log(name, logger);
+  const handle = (
+    batchHandler
+      ? checkFunction("batchHandler", batchHandler)
+      : forOne(checkFunction("handler", handler))
+  ) as Settings<Tx>["batchHandler"];
   return {
     name,
     database,
     source: source?.inbox === undefined ? source : undefined,
     listener: chooseListener(database, listen),
+    listensExplicitly: typeof listen !== "boolean",
     topics: source?.topics ?? [],
     isolation: handlerIsolation(isolation),
-    batchHandler: (batchHandler
-      ? checkFunction("batchHandler", batchHandler)
-      : forOne(checkFunction("handler", handler))) as Settings<Tx>["batchHandler"],
+    batchHandler: (messages, tx) =>
+      // The handler may change its array.
+      runAsHandler({ messages: [...messages], tx: transactional ? tx : undefined, log }, () =>
+        handle(messages, tx),
+      ),
     batchSize: batchHandler ? checkInteger("batchSize", batchSize ?? 256, 1, 100_000) : 1,
     handlerTimeoutMs: checkInteger("handlerTimeoutMs", handlerTimeoutMs, 1, MAX_DELAY_MS),
     onDead: checkChoice("onDead", onDead, "skip", "block_key"),
-    onUnknownType: checkChoice("onUnknownType", onUnknownType, "retry", "dead_letter"),
+    onUnknownType: checkChoice("onUnknownType", onUnknownType ?? "retry", "retry", "dead_letter"),
+    warnsOfUnknownTypes: onUnknownType === undefined,
     transactional: checkChoice("transactional", transactional, true, false),
     connections,
     onDeadLetter,
@@ -224,7 +239,7 @@ export function settingsOf<Tx>({
     instance: checkName("instance", instance),
     inboxRetentionMs,
     idHeader: idHeader === undefined ? undefined : checkText("idHeader", idHeader),
-    logger: new Log(name, logger),
+    logger: log,
   };
 }
 

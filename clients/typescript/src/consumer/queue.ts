@@ -12,8 +12,6 @@ const RENEW_MS = 1000;
 /** A fetch's cost grows with the held lanes. One that adds few rows to many waits this long. */
 const TOP_UP_PAUSE_MS = 25;
 const LANES_PER_TOP_UP_ROW = 4;
-/** What one call of `inbox_due` can return. */
-const DUE_ROWS = 256;
 
 /** @internal */
 export class Queue<Tx> {
@@ -53,33 +51,28 @@ export class Queue<Tx> {
   /** Subscribes to the relay's notifications until the shutdown. Call it after `open`. */
   listen(): void {
     const { state } = this;
-    const { source, listener, schema = "outbox", name, logger } = state.settings;
-    if (source || !state.store.hasRuns) return;
+    const { source, listensExplicitly, schema = "outbox", name, logger } = state.settings;
+    const { listener } = state.store;
+    if (source || !listener) return;
     const wake = (): void => {
       state.woken = true;
       this.reconsider();
     };
     const log = (message: string): void => logger.info(message);
     this.listener = listener;
-    listener?.subscribe({ payload: `${schema} ${name}`, wake, log }, state.stopping);
+    const notify = listensExplicitly ? (channel: string) => state.store.notify(channel) : undefined;
+    listener.subscribe({ payload: `${schema} ${name}`, wake, log, notify }, state.stopping);
   }
 
   /** Hands messages to the workers, if they have room. Returns the time until the next call. */
   async read(): Promise<number> {
-    const { state, scheduler, leases } = this;
-    const { settings, store } = state;
+    const { state, leases } = this;
     this.wakeAt = -Infinity;
     if (state.stopping.aborted && !this.mayHoldLeases) return RENEW_MS;
     try {
-      if (store.hasQueue) {
-        if (leases.giveBack() || this.dueAt() <= performance.now()) await this.fetch();
-        this.wakeAt = Math.min(this.dueAt(), leases.giveBackAt);
-        return Math.ceil(this.wakeAt - performance.now());
-      }
-      state.fetchDue = false;
-      if (scheduler.fromQueue.jobs < Math.max(settings.maxPending, DUE_ROWS)) {
-        scheduler.submitDeferred(await state.inTime(store.due()), DUE_ROWS);
-      }
+      if (leases.giveBack() || this.dueAt() <= performance.now()) await this.fetch();
+      this.wakeAt = Math.min(this.dueAt(), leases.giveBackAt);
+      return Math.ceil(this.wakeAt - performance.now());
     } catch (error) {
       if (error instanceof SetupError) throw error;
       if (await state.probe()) state.warn("cannot read the queue", error);

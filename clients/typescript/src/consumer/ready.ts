@@ -1,5 +1,5 @@
 /** Forms batches from the lanes that wait for a worker. */
-import { isRevoked, type Job } from "./job";
+import { isOverdue, isRevoked, type Job } from "./job";
 import type { Lane } from "./lanes";
 
 /** A batch leaves up to this share of its room empty, to keep a lane in one piece. */
@@ -30,7 +30,11 @@ export class Ready {
 
   /** Returns the line whose turn it is. */
   next(includeQueue: boolean): Line | undefined {
-    return this.lines.find((line) => (includeQueue || !line.deferred) && this.budget(line) > 0);
+    const mayRun = (line: Line): boolean =>
+      (includeQueue || !line.deferred) && this.budget(line) > 0;
+    // Overdue jobs only move to the queue. Between slow handlers, that would take too long.
+    const isUrgent = (line: Line): boolean => isOverdue(line.lanes[0]?.jobs[0] as Job);
+    return this.lines.find((line) => isUrgent(line) && mayRun(line)) ?? this.lines.find(mayRun);
   }
 
   /** Returns the queue's lane that runs next. */

@@ -1,6 +1,6 @@
 import { Cancellation } from "./cancellation";
 import { referenceOf } from "./identity";
-import { hasDeferral, isRevoked, type Job } from "./job";
+import { hasDeferral, isOverdue, isRevoked, type Job } from "./job";
 import { type Lane, Lanes, MAX_PENDING_BYTES } from "./lanes";
 import { type Line, Ready } from "./ready";
 import type { BrokerDelivery } from "./source";
@@ -92,11 +92,9 @@ export class Scheduler<Tx> {
     });
   }
 
-  /** Drops the jobs that are in memory already, which `inbox_due` returns again. */
   submitDeferred(jobs: Job[], laneRows: number): void {
     const { fromQueue } = this;
-    const added = this.state.store.hasQueue ? jobs : jobs.filter((job) => !fromQueue.has(job));
-    for (const lane of added.map((job) => fromQueue.add(job))) {
+    for (const lane of jobs.map((job) => fromQueue.add(job))) {
       if (lane === undefined) continue;
       // A retry comes without the messages after it.
       lane.hasMore = lane.jobs.length >= laneRows || lane.jobs[0]?.attempts !== 0;
@@ -146,6 +144,10 @@ export class Scheduler<Tx> {
   }
 
   private async run(line: Line): Promise<void> {
+    for (const job of line.lanes[0]?.jobs ?? []) {
+      if (!isOverdue(job)) break;
+      if (!job.suspectedCommit) job.deferral ??= "without error";
+    }
     const lanes = this.ready.take(line);
     const jobs: Job[] = [];
     for (const lane of lanes) for (let n = 0; n < lane.running; n++) jobs.push(lane.jobs[n] as Job);

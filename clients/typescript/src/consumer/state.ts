@@ -1,4 +1,4 @@
-import { rootMessage, SetupError } from "../errors";
+import { isOutOfConnections, rootMessage, SetupError } from "../errors";
 import { Activity } from "./activity";
 import { Completer } from "./completer";
 import { Connections, NoResponseError } from "./connections";
@@ -102,14 +102,21 @@ export class State<Tx> {
     return this.connections.use(async () => this.status.databaseAvailable && (await this.probe()));
   }
 
+  /** Frees the listener's connection if this error shows that another one needs its slot. */
+  noticeRefusal(error: unknown): void {
+    if (isOutOfConnections(error)) this.settings.listener?.giveWay();
+  }
+
   /** Reports a worker's error that no handler has caused. */
   async inboxFailed(error: unknown): Promise<void> {
+    this.noticeRefusal(error);
     if (this.connections.reportExhaustion(error)) return;
     if (await this.databaseWorks()) this.warn("cannot use the inbox", error, NO_ATTEMPT);
   }
 
   /** Logs a failed call to the database, or the exhausted pool that has caused it. */
   warn(problem: string, error: unknown, suffix = ""): void {
+    this.noticeRefusal(error);
     if (this.connections.reportExhaustion(error)) return;
     const reason = error instanceof SetupError ? error.message : rootMessage(error);
     this.settings.logger.warn(`${problem}: ${reason}${suffix}`);
@@ -119,7 +126,10 @@ export class State<Tx> {
   async inTime<T>(call: Promise<T>): Promise<T> {
     let result = await within(SLOW_CALL_MS, call, false);
     if (result !== TIMED_OUT) return result;
-    this.connections.reportExhaustion(noResponse(SLOW_CALL_MS));
+    const { listener } = this.settings;
+    const isExplained = this.connections.reportExhaustion(noResponse(SLOW_CALL_MS));
+    // A pooler in session mode denies nothing, but lets a client wait for the listener's slot.
+    if (!isExplained && listener?.isProxied) listener.giveWay();
     result = await within(DATABASE_TIMEOUT_MS - SLOW_CALL_MS, call, false);
     if (result === TIMED_OUT) throw noResponse(DATABASE_TIMEOUT_MS);
     return result;

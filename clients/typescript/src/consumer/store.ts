@@ -1,4 +1,7 @@
-/** The calls of the inbox's functions, which consumer/README.md describes. */
+/**
+ * The calls of the inbox's functions, which consumer/README.md describes. Only this module knows
+ * what an older schema lacks, and makes up for it.
+ */
 import { randomUUID } from "node:crypto";
 import { storable, truncate } from "../checks";
 import { plain, type Query, sql, type Statement, withHint } from "../database";
@@ -8,17 +11,21 @@ import type { Reserved } from "../reserved";
 import { shortcuts } from "../transaction";
 import { storedType } from "./activity";
 import { type Argument, Calls } from "./calls";
-import type { Failure, Job } from "./job";
+import type { HeartbeatEvent } from "./heartbeat";
+import { type Failure, type Job, laneOf } from "./job";
+import type { Listener } from "./listener";
 import type { Settings } from "./options";
 import { columns, firstText, JOB_COLUMNS, jobOf, text } from "./rows";
 import { packEnvelope } from "./stored";
 import { parseVerdicts, type Verdict } from "./verdict";
+import { backoff } from "./waiting";
 
 const PRUNE_ROWS = 10_000;
 /** MySQL adds a prefix, and cuts at 4,096 bytes even inside a character. */
 const MAX_ERROR_BYTES = 3900;
 /** From this size on, MySQL's `inbox_claim_recorded` is the cheaper claim. It needs no record. */
 const MYSQL_SET_BASED_JOBS = 4;
+const MAX_MOVED = 64;
 
 export interface Deferred {
   outcome: "waiting" | "dead" | "done" | "full";
@@ -28,9 +35,9 @@ export interface Deferred {
 
 export class Store<Tx> extends Calls<Tx> {
   /** If false, `inbox_due` and `inbox_defer` stand in for `inbox_fetch` and `inbox_requeue`. */
-  hasQueue = true;
+  private hasQueue = true;
   /** Whether the schema has `inbox_fetch_lanes`, and the functions that came with it. */
-  hasRuns = true;
+  private hasRuns = true;
   readonly run = randomUUID().replaceAll("-", "");
   /** For fetches and heartbeats, if the handlers depend on their leases. */
   readonly reserved: Reserved | undefined;
@@ -40,6 +47,16 @@ export class Store<Tx> extends Calls<Tx> {
     const own = shortcuts(settings.database);
     if (!settings.transactional && (own.poolUsage?.()?.size ?? 1) !== 1)
       this.reserved = own.reserved;
+  }
+
+  /** Returns the listener, if a relay can notify it. */
+  get listener(): Listener | undefined {
+    return this.hasRuns ? this.settings.listener : undefined;
+  }
+
+  /** The most jobs for one call of `requeueAll`, which locks their lane meanwhile. */
+  get maxMoved(): number {
+    return this.hasQueue ? MAX_MOVED : 1;
   }
 
   /** Fails unless a message could be applied now. Returns a warning to log, or an empty string. */
@@ -144,6 +161,75 @@ export class Store<Tx> extends Calls<Tx> {
     );
   }
 
+  /** Sends a notification whose payload is the name of its channel. */
+  async notify(channel: string): Promise<void> {
+    await this.once(sql`select pg_notify(${channel}, ${channel})::text`);
+  }
+
+  /** Returns whether a process of this consumer crashed lately. */
+  async heartbeat(query: Query, event: HeartbeatEvent, lost: number): Promise<boolean> {
+    const instance: Argument = ["text", this.settings.instance];
+    const statement = this.hasRuns
+      ? this.call("inbox_run_heartbeat", [
+          instance,
+          ["uuid", this.run],
+          ["text", event],
+          ["bigint", lost],
+          ["integer", this.settings.reportIntervalMs],
+        ])
+      : this.call("inbox_heartbeat", [
+          instance,
+          ["text", event === "stopping" ? "alive" : event],
+          ["bigint", lost],
+        ]);
+    return ["true", "1"].includes(firstText(await query(statement)));
+  }
+
+  /** Stores this process's report, and returns the response. */
+  async report(query: Query, report: string): Promise<object> {
+    if (!this.hasRuns) return {};
+    const values: Argument[] = [
+      ["uuid", this.run],
+      ["text", report],
+    ];
+    return JSON.parse(firstText(await query(this.call("inbox_run_report", values)))) as object;
+  }
+
+  /** Gives a job its deferral. `inbox_defer` would use an attempt, so there it waits in memory. */
+  postpone(job: Job, failure: Failure): void {
+    const { postponement } = failure;
+    if (this.hasQueue) {
+      job.deferral = failure;
+    } else {
+      job.postponedInMemory = true;
+      job.pauseMs = postponement === "outage" ? backoff(++job.pauses, 1000, 30_000) : postponement;
+    }
+  }
+
+  /**
+   * Returns the deferral for an outdated job whose handler may have committed by itself. That
+   * removes the row. If the row is still there, no attempt is used.
+   */
+  recheckOf({ suspectedCommit, delivery }: Job): Failure | undefined {
+    if (!suspectedCommit || delivery || !this.hasQueue) return undefined;
+    return { ...suspectedCommit, postponement: 0 };
+  }
+
+  /** Lets a key's later jobs follow this one into the queue, unless that has a limit. */
+  moveLane(head: Job): void {
+    if (this.hasQueue) head.movesLane = true;
+  }
+
+  /** Returns null if no attempt follows, or if the database chooses the delay. */
+  retryDelay(job: Job, { permanent, postponement }: Failure): number | null {
+    if (permanent) return null;
+    if (postponement !== undefined && this.hasQueue) {
+      return postponement === "outage" ? null : postponement;
+    }
+    const { initialBackoffMs, maxBackoffMs } = this.settings;
+    return Math.ceil(backoff((job.attempts ?? 0) + 1, initialBackoffMs, maxBackoffMs));
+  }
+
   /** Moves jobs that have not failed to the queue, in one transaction. */
   requeueAll(jobs: Job[]): Promise<Deferred[]> {
     return this.transaction(async (query) => {
@@ -222,14 +308,9 @@ export class Store<Tx> extends Calls<Tx> {
 
   /** Renews the leases of the `held` lanes, releases the others, and leases further ones. */
   async fetch(held: string, maxRows: number, laneRows: number): Promise<Job[]> {
+    if (!this.hasQueue) return maxRows > 0 ? await this.due(held) : [];
     const rows = await this.fetchRows(held, maxRows, this.hasRuns ? laneRows : undefined);
     return rows.map((row) => jobOf(row, this.settings.batchSize, this.isMySql));
-  }
-
-  /** Returns the messages whose turn has come, on a schema without `inbox_fetch`. */
-  async due(): Promise<Job[]> {
-    const rows = await this.once(this.call("inbox_due", [], JOB_COLUMNS));
-    return rows.map((row) => jobOf(row, 1, this.isMySql));
   }
 
   /** Prunes one batch of inbox entries. Returns whether more may be left. */
@@ -241,6 +322,13 @@ export class Store<Tx> extends Calls<Tx> {
       const rows = await query(this.call("prune_inbox", [age, ["integer", PRUNE_ROWS]]));
       return Number(firstText(rows)) >= PRUNE_ROWS;
     });
+  }
+
+  /** `inbox_due` has no leases, and so returns the messages of the held lanes again. */
+  private async due(held: string): Promise<Job[]> {
+    const lanes = new Set(held.match(/.{32}/g));
+    const rows = await this.once(this.call("inbox_due", [], JOB_COLUMNS));
+    return rows.map((row) => jobOf(row, 1, this.isMySql)).filter((job) => !lanes.has(laneOf(job)));
   }
 
   private fetchRows(held: string, maxRows: number, laneRows?: number): Promise<unknown[]> {

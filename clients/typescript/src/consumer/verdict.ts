@@ -12,6 +12,11 @@ export enum Verdict {
   Waiting = "w",
 }
 
+/** Whether a job that ends with this verdict lets its lane continue. */
+export function advances(verdict: Verdict): boolean {
+  return verdict !== Verdict.Defer && verdict !== Verdict.Waiting;
+}
+
 const BY_LETTER = new Map<string, Verdict>(Object.values(Verdict).map((each) => [each, each]));
 
 /** Reads the letter that `inbox_claim` returns for each message. */

@@ -3,13 +3,12 @@ import { SetupError } from "../errors";
 import { attemptInTransaction, type Batch } from "./attempt";
 import type { Cancellation } from "./cancellation";
 import { deferAll, waitForDrainingKeys } from "./deferral";
-import { classify, type Fault } from "./failure";
+import { classify, type Fault, splitLimit } from "./failure";
 import { referenceOf } from "./identity";
 import { type Failure, finish, hasDeferral, isRevoked, type Job } from "./job";
 import type { State } from "./state";
 import { traceOf } from "./trace";
-import { Verdict } from "./verdict";
-import { backoff } from "./waiting";
+import { advances, Verdict } from "./verdict";
 import { attemptWithoutTransaction } from "./without-transaction";
 
 /** Returns false if the jobs that are still open must wait for a backoff. @internal */
@@ -82,23 +81,18 @@ function committed<Tx>(state: State<Tx>, jobs: Job[], verdicts: Verdict[]): void
   let applied = 0;
   let oldest = Infinity;
   jobs.forEach((job, n) => {
-    const verdict = verdicts[n];
+    const verdict = verdicts[n] as Verdict;
+    const recheck = verdict === Verdict.Waiting ? store.recheckOf(job) : undefined;
     if (verdict === Verdict.Apply) {
       applied++;
       oldest = Math.min(oldest, job.message.time.getTime());
-      finish(job, true);
+      finish(job, advances(verdict));
     } else if (verdict === Verdict.Defer) {
       job.deferral = "without error";
     } else if (verdict === Verdict.Duplicate && job.suspectedCommit) {
       job.deferral = job.suspectedCommit;
-    } else if (
-      verdict === Verdict.Waiting &&
-      job.suspectedCommit &&
-      !job.delivery &&
-      store.hasQueue
-    ) {
-      // A handler's own commit removes the row. If the row is still there, no attempt is used.
-      job.deferral = { ...job.suspectedCommit, postponement: 0 };
+    } else if (recheck) {
+      job.deferral = recheck;
     } else {
       if (job.delivery) metrics.count("duplicates");
       if (verdict === Verdict.DeadLettered) {
@@ -106,7 +100,7 @@ function committed<Tx>(state: State<Tx>, jobs: Job[], verdicts: Verdict[]): void
           `message ${job.message.id} was skipped, because it was dead-lettered before`,
         );
       }
-      finish(job, verdict !== Verdict.Waiting);
+      finish(job, advances(verdict));
     }
   });
   if (applied === 0) return;
@@ -126,6 +120,7 @@ async function failed<Tx>(
   const trace = fault.error === cancellation.reason ? undefined : traceOf(fault.error);
   const failure = { ...classify(state.settings, fault, jobs), trace };
   const { ended } = failure;
+  state.noticeRefusal(fault.error);
   if (failure.ticket !== null) for (const job of handled) job.suspectedCommit = failure;
   if (failure.postponement !== undefined) return postpone(state, handled, failure);
   if (cancellation.excusesFailure && !fault.ended) return false;
@@ -141,21 +136,15 @@ async function failed<Tx>(
   } else {
     const line = `a batch of ${jobs.length} messages failed and will be split: ${failure.error}`;
     if (!failure.unknownType) logger.warn(line);
-    for (const job of jobs) Object.assign(job, { limit: Math.ceil(jobs.length / 2), split: true });
+    for (const job of jobs) Object.assign(job, { limit: splitLimit(jobs.length), split: true });
   }
   return true;
 }
 
-/** Returns false if the jobs must wait in memory, because the schema cannot postpone them. */
-function postpone<Tx>(state: State<Tx>, jobs: Job[], failure: Failure): boolean {
-  const { postponement } = failure;
-  if (state.store.hasQueue) {
-    for (const job of jobs) job.deferral = failure;
-    return true;
-  }
-  state.metrics.count("postponed", jobs.length);
-  for (const job of jobs) {
-    job.pauseMs = postponement === "outage" ? backoff(++job.pauses, 1000, 30_000) : postponement;
-  }
+/** Returns false if the jobs must wait in memory. */
+function postpone<Tx>({ store, metrics }: State<Tx>, jobs: Job[], failure: Failure): boolean {
+  for (const job of jobs) store.postpone(job, failure);
+  if (jobs.every(hasDeferral)) return true;
+  metrics.count("postponed", jobs.length);
   return false;
 }

@@ -8,6 +8,7 @@ import { EndedTransactionError, spoilsConnection } from "../errors";
 import { guardOnMySql, isCore, OutsideError } from "../guard";
 import { rowsOf, withoutAutocommit } from "../mysql";
 import { reservedOf } from "../reserved";
+import { Savepoints, takeTurns } from "../savepoints";
 import type { OwnDatabase } from "../transaction";
 import * as mysql2 from "./mysql2";
 import { connectLike, listenOn } from "./pg-listener";
@@ -72,8 +73,12 @@ async function transaction<T>(
   let working: Promise<T> | undefined;
   const run = async (trx: Knex.Transaction): Promise<T> => {
     connections.set(trx, connection);
+    const savepoints = new Savepoints();
+    takeTurns(savepoints, trx, (handle) => Reflect.get(handle, "context") as object);
+    trx.on("query", ({ sql }: { sql?: string }) => savepoints.note(sql));
     const result = await work(trx);
     if (isCompleted(trx)) throw new EndedTransactionError();
+    savepoints.check();
     return result;
   };
   try {

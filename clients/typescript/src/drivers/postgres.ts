@@ -4,6 +4,7 @@ import { within } from "../consumer/waiting";
 import { numbered } from "../database";
 import type { OwnDriver } from "../driver";
 import { endedError } from "../lease";
+import { Savepoints } from "../savepoints";
 import { connectLike } from "./postgres-listener";
 
 type Callback = (tx: Sql) => unknown;
@@ -56,6 +57,7 @@ async function lend<T>(
 ): Promise<T> {
   let [isOpen, isReleased] = [true, false];
   let working: Promise<T> | undefined;
+  const savepoints = new Savepoints();
 
   const scoped =
     (callback: Callback): Callback =>
@@ -71,23 +73,36 @@ async function lend<T>(
     new Proxy(tx, {
       apply(target, self, parameters): unknown {
         if (!isOpen) throw endedError();
+        const [strings] = parameters as [Partial<TemplateStringsArray> | undefined];
+        if (strings?.raw) savepoints.note(strings[0]);
         return Reflect.apply(target as never, self, parameters);
       },
       get(target, name): unknown {
         if (!isOpen && SENDING.has(name)) throw endedError();
+        if (name === "unsafe") {
+          return (...given: Parameters<Sql["unsafe"]>) => {
+            savepoints.note(given[0]);
+            return target.unsafe(...given);
+          };
+        }
         if (name !== "savepoint") return Reflect.get(target, name);
         return (...given: unknown[]) => {
           const parameters = given.map((one) =>
             typeof one === "function" ? scoped(one as Callback) : one,
           );
-          return Promise.race([target.savepoint?.(...parameters), ending]);
+          return savepoints.run(() => {
+            if (!isOpen) throw endedError();
+            return Promise.race([target.savepoint?.(...parameters), ending]);
+          });
         };
       },
     });
 
   const ending = new Promise((resolve, reject) => {
     const run: Callback = (tx) => {
-      working = work(tx).finally(() => (isOpen = false));
+      working = work(tx)
+        .then((result) => (savepoints.check(), result))
+        .finally(() => (isOpen = false));
       working.catch(() => within(ROLLBACK_TIMEOUT_MS, begun).then(() => working)).catch(reject);
       return working;
     };

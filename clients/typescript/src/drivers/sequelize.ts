@@ -14,18 +14,15 @@ import {
   suspendAutocommit,
 } from "./connection";
 import { listenOn } from "./pg-listener";
+import {
+  ambientOf,
+  hasFinished,
+  type Internals,
+  joinInHandlers,
+  savepointsOf,
+} from "./sequelize-context";
 
 type Handle = Sequelize | Transaction;
-
-/** What Sequelize's types do not declare. */
-interface Internals extends Transaction {
-  readonly sequelize: Sequelize;
-  readonly connection: Connection;
-  readonly parent?: Internals;
-  finished?: string;
-  cleanup(): void;
-  forceCleanup(): Promise<void>;
-}
 
 interface Pool {
   /** Set with replication. */
@@ -47,7 +44,9 @@ export const driver: OwnDriver<Handle, Transaction> = {
     return current && !hasFinished(current) ? "ask" : "no";
   },
   transaction(handle, work, { isolation }) {
-    const options: object = isolation ? { isolationLevel: isolation.toUpperCase() } : {};
+    const level: object = isolation ? { isolationLevel: isolation.toUpperCase() } : {};
+    const options = { ...level, transaction: null };
+    joinInHandlers(sequelizeOf(handle));
     return sequelizeOf(handle).transaction(options, (tx) =>
       isSupported(dialect(handle)) ? supervise(tx as Internals, work) : work(tx),
     );
@@ -56,8 +55,10 @@ export const driver: OwnDriver<Handle, Transaction> = {
     const sequelize = sequelizeOf(handle);
     const manager = sequelize.connectionManager;
     return {
-      savepoint: (tx, work) =>
-        sequelize.transaction({ transaction: transactionOf(tx) ?? null }, work),
+      savepoint(tx, work) {
+        joinInHandlers(sequelize);
+        return sequelize.transaction({ transaction: transactionOf(tx) ?? null }, work);
+      },
       poolUsage: () => usageOf(poolOf(sequelize)),
       listener: listenerOf(manager, async (events) =>
         listenOn(await poolOf(sequelize)._factory.create(), events),
@@ -97,14 +98,7 @@ function dialect(handle: Handle): string {
 /** After `Sequelize.useCLS`, an instance stands for the caller's transaction. */
 function transactionOf(handle: Handle): Internals | undefined {
   if ("afterCommit" in handle) return handle as Internals;
-  const sequelize = sequelizeOf(handle);
-  const { _cls } = sequelize.constructor as { _cls?: { get(name: string): Internals | null } };
-  const current = _cls?.get("transaction");
-  return current?.sequelize === sequelize ? current : undefined;
-}
-
-function hasFinished({ finished, parent }: Internals): boolean {
-  return finished !== undefined || (parent ? hasFinished(parent) : false);
+  return ambientOf(sequelizeOf(handle));
 }
 
 function poolOf({ connectionManager }: Sequelize): Pool {
@@ -123,6 +117,7 @@ function borrow({ connectionManager }: Sequelize): Promise<Connection> {
 async function use<T>(handle: Handle, work: (connection: Connection) => Promise<T>): Promise<T> {
   const current = transactionOf(handle);
   if (current && hasFinished(current)) throw new EndedTransactionError();
+  if (current) savepointsOf(current)?.note();
   if (current) return await work(current.connection);
   const sequelize = sequelizeOf(handle);
   const connection = await borrow(sequelize);
@@ -142,10 +137,15 @@ async function supervise<T>(tx: Internals, work: (tx: Transaction) => Promise<T>
     cleanup();
   };
   try {
-    return await work(tx);
+    const result = await work(tx);
+    await savepointsOf(tx)?.settle();
+    savepointsOf(tx)?.check();
+    return result;
   } catch (error) {
-    if (spoilsConnection(error) && !hasFinished(tx)) {
-      tx.finished = "rollback";
+    // A nested transaction that still runs would keep writing on the pool's connection.
+    const isShared = savepointsOf(tx)?.isIdle === false;
+    if ((isShared || spoilsConnection(error)) && !hasFinished(tx)) {
+      for (const each of [tx, ...tx.savepoints]) each.finished ??= "rollback";
       destroy(tx.connection);
       await tx.forceCleanup();
     }

@@ -1,6 +1,7 @@
 /** Lets repositories that were injected at the start find the transaction of their caller. */
 import { AsyncLocalStorage } from "node:async_hooks";
 import type { DataSource, EntityManager, QueryRunner } from "typeorm";
+import { warnNotJoined } from "../handling";
 
 interface Shared {
   runner: QueryRunner | undefined;
@@ -47,6 +48,12 @@ export function joinTransactions<Source extends DataSource>(source: Source): Sou
     manager,
     createEntityManager: (runner?: QueryRunner) =>
       runner ? source.createEntityManager(runner) : manager,
+    createQueryRunner(mode?: "master" | "slave") {
+      if (manager.queryRunner && mode !== "slave") {
+        warnNotJoined("createQueryRunner()", "use dataSource.transaction or dataSource.manager");
+      }
+      return source.createQueryRunner(mode);
+    },
     createQueryBuilder: manager.createQueryBuilder.bind(manager),
     query: (text: string, values?: unknown[], runner = manager.queryRunner) =>
       source.query(text, values, runner),
@@ -70,8 +77,11 @@ function joiningManager(source: DataSource, context: Context): EntityManager {
     getRepository: withoutRunner("getRepository"),
     getTreeRepository: withoutRunner("getTreeRepository"),
     async transaction(...parameters: unknown[]) {
-      checkLevel(context.getStore(), parameters[0]);
-      return await transaction(...parameters);
+      const shared = context.getStore();
+      checkLevel(shared, parameters[0]);
+      // The transaction's own manager makes nested ones take turns.
+      const own = shared?.runner?.manager;
+      return await (own ? (own.transaction.bind(own) as Method) : transaction)(...parameters);
     },
   });
 }

@@ -3,8 +3,9 @@ import type { DataSource, EntityManager, QueryRunner } from "typeorm";
 import { listenerOf } from "../consumer/listener";
 import type { Isolation } from "../database";
 import { isSupported, type OwnDriver } from "../driver";
-import { BrokenTransactionError, EndedTransactionError, spoilsConnection } from "../errors";
+import { EndedTransactionError, spoilsConnection } from "../errors";
 import { endedError } from "../lease";
+import { Savepoints, takeTurns, unfinishedError } from "../savepoints";
 import type { PoolUsage } from "../transaction";
 import {
   borrowingFrom,
@@ -95,6 +96,7 @@ async function use<T>(handle: Handle, work: (connection: Connection) => Promise<
     const connection = (await runner.connect()) as Connection;
     // TypeORM also releases a runner whose connection is lost.
     if (runner.isReleased) throw endedError();
+    savepointsByRunner.get(runner)?.note();
     return await work(connection);
   } finally {
     if (!given) await runner.release();
@@ -121,7 +123,10 @@ async function transaction<T>(
     const connection = (await runner.connect()) as Connection;
     try {
       await cleanOnRelease(runner, connection);
-      return await atSameDepth(runner, () => share(manager, level, work));
+      const savepoints = watchSavepoints(runner);
+      const result = await atSameDepth(runner, () => share(manager, level, work));
+      savepoints?.check();
+      return result;
     } catch (error) {
       unblock = allowOnlyRollback(runner);
       if (spoilsConnection(error)) destroy(connection);
@@ -144,9 +149,23 @@ async function atSameDepth<T>(runner: QueryRunner, work: () => Promise<T>): Prom
   const result = await work();
   if (!runner.isTransactionActive) throw new EndedTransactionError();
   if (depth() === before) return result;
-  throw new BrokenTransactionError(
-    "the handler returned inside a nested transaction. Hint: await each call of transaction()",
-  );
+  throw unfinishedError();
+}
+
+const savepointsByRunner = new WeakMap<QueryRunner, Savepoints>();
+
+/** Returns `undefined` if `begin` has joined a transaction that is watched already. */
+function watchSavepoints(runner: QueryRunner): Savepoints | undefined {
+  if (savepointsByRunner.has(runner)) return undefined;
+  const savepoints = new Savepoints();
+  savepointsByRunner.set(runner, savepoints);
+  takeTurns(savepoints, runner.manager);
+  const query = runner.query.bind(runner) as (...parameters: unknown[]) => Promise<never>;
+  runner.query = (...parameters: unknown[]) => {
+    savepoints.note(parameters[0]);
+    return query(...parameters);
+  };
+  return savepoints;
 }
 
 const cleaned = new WeakSet<QueryRunner>();

@@ -34,7 +34,7 @@ export function linkTo(handle: unknown, library: Library = libraryOf(handle)): L
       library.query(tx, statement);
   const query: Query =
     library === handle
-      ? (statement) => library.transaction((tx) => library.query(tx, statement))
+      ? (statement) => library.transaction((tx) => library.query(tx, statement), READ_COMMITTED)
       : on(handle as object);
   return {
     isMySql,

@@ -4,8 +4,10 @@ import { Cancellation } from "../consumer/cancellation";
 import { type Delivery, OpenDelivery } from "../consumer/delivery";
 import { fromBase64, open } from "../consumer/envelope";
 import type { Handler } from "../consumer/handlers";
+import { processLog } from "../consumer/log";
 import { forAttempt, type TypedMessage } from "../consumer/message";
 import { withType } from "../event-type";
+import { runAsHandler } from "../handling";
 import { toRow } from "../mysql";
 import { encode, type EncodedMessage, type MessageOptions } from "../outgoing";
 import type { EnqueuedMessage } from "../recorder";
@@ -47,8 +49,11 @@ export async function runHandler(
   checkInteger("attempt", attempt, 1, 2 ** 31 - 1);
   const now = Date.now();
   const message = received(enqueued(encode({ ...options, topic, payload }), now), now, attempt);
+  const handling = { messages: [message], tx: transactional ? tx : undefined, log: processLog };
   const call = (given: unknown): unknown =>
-    inTraceContext(message.headers, () => handler(message, given as never));
+    runAsHandler(handling, () =>
+      inTraceContext(message.headers, () => handler(message, given as never)),
+    );
   if (transactional) {
     await call(tx);
   } else {

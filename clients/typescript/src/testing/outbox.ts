@@ -3,8 +3,10 @@ import { checkChoice, checkFunction, checkInteger, checkText, rejectUnknown } fr
 import { Cancellation } from "../consumer/cancellation";
 import { type Delivery, type Ending, OpenDelivery } from "../consumer/delivery";
 import type { Handler } from "../consumer/handlers";
+import { processLog } from "../consumer/log";
 import { type BatchHandler, forOne } from "../consumer/options";
 import { postpones } from "../errors";
+import { runAsHandler } from "../handling";
 import type { EnqueuedMessage, StoredMessage } from "../recorder";
 import { received } from "./message";
 import type { Store } from "./store";
@@ -185,13 +187,14 @@ export class InProcessOutbox<Tx> {
   }
 
   async #deliver(subscriber: Subscriber<Tx>, batch: Entry[], twice: boolean): Promise<void> {
-    const { handler, delivered, failures } = subscriber;
+    const { handler, transactional, delivered, failures } = subscriber;
     const attemptOf = (id: string): number => (failures.get(id) ?? 0) + 1;
     const run = async (tx: Tx | Delivery<Tx>): Promise<void> => {
       const messages = batch.map(({ message, createdAt, advancedMs }) =>
         received(message, createdAt + advancedMs, attemptOf(message.id)),
       );
-      await handler(messages, tx);
+      const handling = { messages, tx: transactional ? tx : undefined, log: processLog };
+      await runAsHandler(handling, () => handler([...messages], tx));
     };
     const rehearsal = twice ? await this.#attempt(subscriber, run, true) : undefined;
     const { committed, thrown } = rehearsal?.thrown

@@ -1,0 +1,88 @@
+/** Reads JSON whose numbers may not fit JavaScript's `number`, such as 64-bit IDs. */
+import { randomUUID } from "node:crypto";
+import { checkChoice } from "../checks";
+import type { Log } from "./log";
+
+export interface JsonOptions {
+  /**
+   * What becomes of a number that `number` cannot hold. `warn` rounds it, and logs one warning for
+   * each event type. `fail` dead-letters the message. `string` keeps its text. `bigint` returns an
+   * integer beyond ±(2^53 − 1) as a `bigint`, and any other such number as text. Default: `warn`.
+   */
+  unsafeNumbers?: UnsafeNumbers | undefined;
+}
+
+export type UnsafeNumbers = "warn" | "fail" | "string" | "bigint";
+
+/** A number without an exponent always fits if it has at most 15 digits. */
+const MAY_BE_UNSAFE = /(?:^|[:,[\s])-?(?:[\d.]{16}|[\d.]+[eE])/;
+const INTEGER = /^-?\d+$/;
+const PROBLEM = "has a number that JavaScript cannot hold exactly, such as an integer beyond 2^53";
+const HINT =
+  'Hint: pass { unsafeNumbers: "bigint" } to handlers() or json(). It also takes "string" and "fail"';
+
+export function checkUnsafeNumbers(given: UnsafeNumbers = "warn"): UnsafeNumbers {
+  return checkChoice<UnsafeNumbers>("unsafeNumbers", given, "warn", "fail", "string", "bigint");
+}
+
+/** Parses the payload of an event of this type. @internal */
+export function parsePayload(json: string, mode: UnsafeNumbers, type: string, log: Log): unknown {
+  const value: unknown = JSON.parse(json);
+  if (mode === "warn" && !log.wouldWarn("numbers", type)) return value;
+  if (!MAY_BE_UNSAFE.test(json)) return value;
+  if (mode === "string" || mode === "bigint") return parseKeeping(json, mode);
+  if (numbersOf(json).every(({ text }) => survives(text))) return value;
+  if (mode === "fail") throw new Error(`it ${PROBLEM}, and unsafeNumbers is "fail"`);
+  log.warnOnce("numbers", type, `event type "${type}" ${PROBLEM}, so it is rounded. ${HINT}`);
+  return value;
+}
+
+/** Parses JSON, with strings for the numbers that do not fit. */
+export function parseExactly(json: string): unknown {
+  JSON.parse(json);
+  return parseKeeping(json, "string");
+}
+
+/** Node.js 20 shows a reviver only the rounded number, so each such number is quoted first. */
+function parseKeeping(json: string, mode: "string" | "bigint"): unknown {
+  const mark = randomUUID();
+  let [quoted, end] = ["", 0];
+  for (const { text, at } of numbersOf(json)) {
+    const isInteger = INTEGER.test(text);
+    if (isInteger ? Number.isSafeInteger(Number(text)) : survives(text)) continue;
+    quoted += `${json.slice(end, at)}"${isInteger && mode === "bigint" ? mark : ""}${text}"`;
+    end = at + text.length;
+  }
+  return JSON.parse(quoted + json.slice(end), (_, value: unknown) =>
+    typeof value === "string" && value.startsWith(mark) ? BigInt(value.slice(mark.length)) : value,
+  );
+}
+
+/** `json` must be valid. */
+function numbersOf(json: string): { text: string; at: number }[] {
+  const numbers = [];
+  const token = /"|-?\d[\d.eE+-]*/g;
+  for (let found = token.exec(json); found; found = token.exec(json)) {
+    let at = found.index;
+    if (found[0] === '"') {
+      for (at++; json[at] !== '"'; at++) if (json[at] === "\\") at++;
+      token.lastIndex = at + 1;
+    } else {
+      numbers.push({ text: found[0], at });
+    }
+  }
+  return numbers;
+}
+
+/** Whether JavaScript writes the number with the same value that it has read. */
+function survives(text: string): boolean {
+  const value = Number(text);
+  return Number.isFinite(value) && significand(text) === significand(String(value));
+}
+
+function significand(text: string): string {
+  const digits = text.replace(/[eE].*|\D/g, "").replace(/^0+/, "");
+  let end = digits.length;
+  while (digits[end - 1] === "0") end--;
+  return digits.slice(0, end);
+}
