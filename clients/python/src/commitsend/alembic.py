@@ -1,6 +1,7 @@
 """Installs the schema from an Alembic revision, and hides it from autogenerate."""
 
 from alembic import op
+from sqlalchemy import JSON, String, Table
 
 from . import _migrate
 from ._drivers.bridge import Bridge, finish
@@ -29,7 +30,29 @@ def migrate(*, version: int | None = None) -> None:
 def include_object(
     item: object, name: str | None, type_: str, reflected: bool, compare_to: object
 ) -> bool:
-    """Returns False for the outbox's tables. Pass it to `context.configure` in `env.py`."""
+    """Returns False for the outbox's tables. Pass it to `context.configure` in `env.py`.
+
+    That includes the tables of a newer schema than this package's. A table of your models is always
+    compared.
+    """
     if type_ != "table" or not reflected or compare_to is not None:
         return True
-    return getattr(item, "schema", None) != "outbox" and name not in _migrate.mysql_tables()
+    if getattr(item, "schema", None) == "outbox" or name in _migrate.mysql_tables():
+        return False
+    return not (isinstance(item, Table) and _looks_like_ours(item))
+
+
+def _looks_like_ours(table: Table) -> bool:
+    """On MySQL, the outbox's tables set their row format, and compare all text as bytes."""
+    options = {
+        name.partition("_")[2]: str(value).lower()
+        for name, value in table.dialect_kwargs.items()
+        if name.startswith(MYSQL_DIALECTS)
+    }
+    if not options or not table.name.startswith("outbox_"):
+        return False
+    for kind in (column.type for column in table.columns):
+        is_text = isinstance(kind, String) and not (kind.collation or "").endswith("_bin")
+        if is_text or isinstance(kind, JSON):
+            return False
+    return options.get("row_format") == "dynamic" or table.name.startswith("outbox_inbox_")
