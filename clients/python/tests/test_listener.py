@@ -128,3 +128,35 @@ def test_engine_on_the_drivers_own_pool_polls(
 def test_invalid_listen_is_rejected(listen: Any) -> None:
     with pytest.raises(TypeError, match=r"^listen must be [^@]* Hint: "):
         Consumer("c", print, database=Database.psycopg(""), listen=listen)
+
+
+@pytest.mark.parametrize("library", ["psycopg2", "async-psycopg", "async-sqlalchemy-asyncpg"])
+def test_given_connection_is_tested_gives_way_and_returns(
+    library: str,
+    url: str,
+    observer: Any,
+    name: str,
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    monkeypatch.setattr(_channel, "_IS_DIRECT", "select 1 where {:d} = 0")
+    monkeypatch.setattr(_listener, "_PROBE_SECONDS", 120)
+    monkeypatch.setattr(_listener, "_GIVE_WAY_SECONDS", 0.1)
+
+    def listeners() -> set[int]:
+        return {pid for (pid,) in observer.execute(LISTENERS)}
+
+    async def scenario() -> None:
+        async with AsyncExitStack() as stack:
+            app = await open_application(stack, library, url)
+            kind, handle = (AsyncConsumer, ignore) if app.is_async else (Consumer, blocking(ignore))
+            async with kind(name, handle, database=app.database, listen=app.database):
+                await until(listeners)
+                for _ in range(2):
+                    before = listeners()
+                    _listener.give_way(OSError("FATAL:  sorry, too many clients already"))
+                    await until(lambda old=before: (now := listeners()) and not now & old)
+
+    asyncio.run(scenario())
+    [warning] = caplog.messages
+    assert "no connection left for listening" in warning

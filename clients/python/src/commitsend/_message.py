@@ -10,6 +10,7 @@ from uuid import UUID
 
 from . import _json
 from ._envelope import KEY_ENCODING, TOMBSTONE, TYPE, require_uuid
+from ._follow_up import drop_inherited
 from ._tracing import with_trace_context
 
 Key = str | int | UUID | bytes
@@ -39,7 +40,8 @@ class Message:
         payload: `bytes` are sent unchanged, a `str` as UTF-8 text, and anything else as JSON.
         type: The event type, such as "order.placed". It sets the header `ce_type`.
         key: Messages with the same topic and key keep their order.
-        headers: Header names and values.
+        headers: Header names and values. A handler may pass those of its own message: the
+            ones that describe only that message, such as its type, are left out.
         delay: Deliver no sooner than this long from now, by the database's clock.
         deliver_after: Deliver no sooner than this time.
         expires_in: Do not deliver later than this long from now, by the database's clock.
@@ -103,12 +105,14 @@ def to_row(message: Message) -> Row:
     payload, content_type = _payload(message)
     if message.content_type is not None:
         content_type = require_text("content_type", message.content_type)
+    topic = require_text("topic", message.topic)
+    key = None if message.key is None else key_text("key", message.key)
     return Row(
-        topic=require_text("topic", message.topic),
+        topic=topic,
         payload=payload,
         content_type=content_type,
-        key=None if message.key is None else key_text("key", message.key),
-        headers=json.dumps(_headers(message)),
+        key=key,
+        headers=json.dumps(_headers(message, payload, key)),
         deliver_after=to_time("deliver_after", message.deliver_after),
         delay=to_seconds("delay", message.delay),
         expires_at=to_time("expires_at", message.expires_at),
@@ -173,7 +177,7 @@ def key_text(name: str, key: object) -> str:
     raise TypeError(f"{name} must be a str, int, UUID or bytes, not {type(key).__name__}")
 
 
-def _headers(message: Message) -> Mapping[str, str]:
+def _headers(message: Message, payload: bytes, key: str | None) -> Mapping[str, str]:
     given = {} if message.headers is None else message.headers
     if not isinstance(given, Mapping):
         raise TypeError(f"headers must be a mapping, not {type(given).__name__}")
@@ -181,6 +185,9 @@ def _headers(message: Message) -> Mapping[str, str]:
         require_text("a header name", name): require_text(f"header {name!r}", value)
         for name, value in given.items()
     }
+    if headers:
+        given_key = message.key if isinstance(message.key, bytes) else key
+        drop_inherited(headers, payload, given_key, has_type=message.type is not None)
     if message.type is not None:
         event_type = require_type(message.type)
         if headers.setdefault(TYPE, event_type) != event_type:

@@ -6,6 +6,7 @@ from functools import cached_property
 from uuid import UUID
 
 from .._errors import TransactionAbortedError, sqlstate
+from .._follow_up import handling
 from .._inbox import HandlerKindError
 from .._sql import IN_FAILED_TRANSACTION
 from .._tracing import trace_context
@@ -80,13 +81,13 @@ class Attempt:
 
     async def _record(self) -> bool:
         """Returns False if the batch has suspects, which the scheduler must divide first."""
-        state, record = self._parts.state, self._parts.calls.record(self._batch)
-        [rows] = await self._session.transaction(self._seconds, record)
-        if not state.has_runs or not (limits := text_of(rows)):
+        calls = self._parts.calls
+        [rows] = await self._session.transaction(self._seconds, calls.record(self._batch))
+        if not (limits := calls.suspect_limits(rows)):
             return True
-        for job, limit in zip(self._batch, limits.split(","), strict=True):
-            job.suspect_limit = int(limit)
-            state.report_search(job.suspect_limit)
+        for job, limit in zip(self._batch, limits, strict=True):
+            job.suspect_limit = limit
+            self._parts.state.report_search(limit)
         return False
 
     async def _apply(self) -> Outcome:
@@ -120,7 +121,8 @@ class Attempt:
     async def _call_handler(self, argument: object) -> None:
         messages = [job.message for job in self.ran]
         self._parts.report.begin(self.ran)
-        with trace_context(messages[0].headers) if len(messages) == 1 else nullcontext():
+        trace = trace_context(messages[0].headers) if len(messages) == 1 else nullcontext()
+        with handling(messages), trace:
             if not await self._parts.runtime.call(self._parts.settings.handler, messages, argument):
                 raise HandlerKindError(
                     "the handler returned nothing to await. Hint: define it with `async def`"

@@ -16,6 +16,7 @@ from ._completer import Question
 from ._delivery import Delivery
 from ._errors import ClaimError, CommitError, describe
 from ._job import Job
+from ._listener import give_way
 from ._parts import Parts
 from ._session import Session, is_fatal
 from ._settings import backoff
@@ -129,6 +130,7 @@ class AttemptWithoutTransaction(Attempt):
             try:
                 claimed = await self._ask(self._parts.calls.claim, self.ran, jointly=not failures)
             except Exception as error:
+                give_way(error)
                 if is_fatal(error):
                     return Failure(error)
                 text = f"cannot complete message {self.ran[0].message.id}, retrying"
@@ -189,6 +191,7 @@ class AttemptWithoutTransaction(Attempt):
                     stack.push_async_exit(trial.pop_all())
                 break
             except Exception as error:
+                give_way(error)
                 self._outcome = Failure(error)
                 if is_fatal(error) or time.monotonic() >= deadline:
                     text = f"the closing transaction cannot begin: {describe(error)}"

@@ -23,7 +23,13 @@ class Channel(Protocol):
     """Passes each payload to a receiver. The methods raise if the connection is lost."""
 
     async def is_direct(self) -> bool:
-        """Returns False behind a pooler. It must be the first call."""
+        """Returns False behind a pooler or a proxy. It must be the first call."""
+
+    async def execute(self, statement: str) -> int:
+        """Runs a statement. Returns 1 if that has selected one row."""
+
+    async def listen_on(self, name: str) -> None:
+        """Subscribes to another channel, whose name needs no quotes."""
 
     async def listen(self) -> None:
         """Subscribes. A further call only checks the connection."""
@@ -70,10 +76,13 @@ class _Libpq:
             await settle(self._raw.set_autocommit(True))
             self._raw.prepare_threshold = None
             self._pgconn.notify_handler = self._decode
-        return await self._execute(_IS_DIRECT.format(self._raw.info.backend_pid)) == 1
+        return await self.execute(_IS_DIRECT.format(self._raw.info.backend_pid)) == 1
+
+    async def listen_on(self, name: str) -> None:
+        await self.execute(f"listen {name}")
 
     async def listen(self) -> None:
-        await self._execute(_LISTEN)
+        await self.execute(_LISTEN)
         self._read()
 
     async def receive(self, timeout: float) -> None:
@@ -85,7 +94,7 @@ class _Libpq:
         self._interrupted = True
         self._shut_down(socket.SHUT_RD)  # The driver can still end the session properly.
 
-    async def _execute(self, statement: str) -> int:
+    async def execute(self, statement: str) -> int:
         timeout = threading.Timer(_STATEMENT_SECONDS, self._shut_down, [socket.SHUT_RDWR])
         timeout.daemon = True
         timeout.start()
@@ -123,8 +132,14 @@ class _Asyncpg:
         raw.add_termination_listener(lambda _: self._signal.set())
 
     async def is_direct(self) -> bool:
-        statement = _IS_DIRECT.format(self._raw.get_server_pid())
-        return bool(await self._raw.execute(statement, timeout=_STATEMENT_SECONDS) == "SELECT 1")
+        return await self.execute(_IS_DIRECT.format(self._raw.get_server_pid())) == 1
+
+    async def execute(self, statement: str) -> int:
+        return int(await self._raw.execute(statement, timeout=_STATEMENT_SECONDS) == "SELECT 1")
+
+    async def listen_on(self, name: str) -> None:
+        async with asyncio.timeout(_STATEMENT_SECONDS):
+            await self._raw.add_listener(name, self._notified)
 
     async def listen(self) -> None:
         async with asyncio.timeout(_STATEMENT_SECONDS):

@@ -116,9 +116,11 @@ class Engine:
 
     def _listen(self, cleanup: ExitStack) -> None:
         settings, state, listen = self._settings, self._state, self._settings.listen
-        if listen and state.has_runs and not (settings.has_broker or state.mysql or state.stopping):
+        if listen and self._parts.calls.is_notified and not (settings.has_broker or state.stopping):
             link = self._new_link() if listen is True else listen(settings.schema)
-            cleanup.enter_context(listening(link, self._runtime, settings, self._parts.queue))
+            notifier = None if listen is True else self._new_link
+            queue = self._parts.queue
+            cleanup.enter_context(listening(link, notifier, self._runtime, settings, queue))
 
     async def _complete(self, connections: Connections, session: Session) -> None:
         await self._parts.completer.run(session)

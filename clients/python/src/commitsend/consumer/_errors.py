@@ -3,6 +3,18 @@
 import traceback
 from datetime import timedelta
 
+from .._errors import sqlstate
+
+_TOO_MANY_CONNECTIONS = "53300"
+# libpq gives a failed connection no SQLSTATE. The last two texts are PgBouncer's.
+_NO_CONNECTION_LEFT = (
+    "too many connections for",
+    "too many clients already",
+    "remaining connection slots are reserved",
+    "no more connections allowed",
+    "query_wait_timeout",
+)
+
 
 class Permanent(Exception):  # noqa: N818 (the name is the same in every language)
     """Raise this from a handler to dead-letter the message without further attempts."""
@@ -64,6 +76,14 @@ class ExitError(Exception):
 def original(error: BaseException) -> BaseException:
     """Returns the error that the consumer has wrapped, or else `error`."""
     return (error.__cause__ or error) if isinstance(error, CommitError | ExitError) else error
+
+
+def lacks_connection(error: BaseException) -> bool:
+    """Returns whether PostgreSQL or its pooler had no connection left."""
+    if sqlstate(error) == _TOO_MANY_CONNECTIONS:
+        return True
+    text = describe(error)
+    return any(each in text for each in _NO_CONNECTION_LEFT)
 
 
 def describe(error: BaseException) -> str:

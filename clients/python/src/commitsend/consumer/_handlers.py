@@ -7,6 +7,7 @@ from typing import Any, TypeVar, get_type_hints
 
 from .._message import require_type
 from ._errors import Permanent, UnknownType
+from ._numbers import OnInexactNumber, check_numbers, require_policy
 from ._payloads import payload_reader
 from ._received import ReceivedMessage
 
@@ -19,9 +20,14 @@ class Handlers:
 
     A message with an unreadable payload is dead-lettered at once. An unknown type raises
     `UnknownType`. With `transactional=False`, each handler gets a `Delivery` as its `tx`.
+
+    Args:
+        on_inexact_number: What happens if a `float` cannot hold a number's digits, as in
+            `ReceivedMessage.json`. A dataclass's field of type `Decimal` is always exact.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, on_inexact_number: OnInexactNumber = "warn") -> None:
+        self._on_inexact_number = require_policy(on_inexact_number)
         self._by_type: dict[str, Handler] = {}
         self._otherwise: Handler | None = None
 
@@ -41,7 +47,9 @@ class Handlers:
         event_type = require_type(type)
 
         def register(handler: Function) -> Function:
-            self._add(event_type, _typed(event_type, handler, payload_class))
+            self._add(
+                event_type, _typed(event_type, handler, payload_class, self._on_inexact_number)
+            )
             return handler
 
         return register
@@ -85,7 +93,9 @@ class _Ignored:
         yield from ()
 
 
-def _typed(event_type: str, handler: Callable[..., object], cls: object) -> Handler:
+def _typed(
+    event_type: str, handler: Callable[..., object], cls: object, numbers: OnInexactNumber
+) -> Handler:
     parameters = inspect.signature(handler).parameters.values()
     positional = [p for p in parameters if p.kind in (p.POSITIONAL_ONLY, p.POSITIONAL_OR_KEYWORD)]
     count = 3 if any(p.kind is p.VAR_POSITIONAL for p in parameters) else min(len(positional), 3)
@@ -113,6 +123,8 @@ def _typed(event_type: str, handler: Callable[..., object], cls: object) -> Hand
             raise Permanent(
                 f'the payload of event type "{event_type}" is not a valid {name}: {error}'
             ) from error
+        if not isinstance(value, bytes | str):
+            check_numbers(event_type, message.payload, value, numbers)
         return handler(*(value, tx, message)[:count])
 
     return handle

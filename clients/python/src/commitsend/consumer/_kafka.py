@@ -2,16 +2,24 @@
 
 import threading
 import time
-from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 from uuid import UUID, uuid5
 
-from confluent_kafka import Consumer, KafkaError, KafkaException, Message, TopicPartition
+from confluent_kafka import (
+    OFFSET_INVALID,
+    Consumer,
+    KafkaError,
+    KafkaException,
+    Message,
+    TopicPartition,
+)
 
 from .._envelope import KAFKA_PREFIX, open_envelope, parse_id, text_headers
 from ._errors import ConsumerError, describe
 from ._job import Deferral, Job
+from ._kafka_start import Key, StartAtEnd
+from ._kafka_topics import Topics
 from ._log import log
 from ._received import ReceivedMessage, broker_time
 from ._source import CHUNK, POLL_SECONDS, Feed, Subscription
@@ -23,6 +31,7 @@ _PAUSE_AFTER_SECONDS = 0.5
 _CHUNK_BYTES = 1 << 20
 _REQUEST_SECONDS = 10
 _RECONNECT_SECONDS = 1
+_DEFAULT_SESSION_MS = 45_000
 
 _URL_OPTIONS = {
     "sasl_mechanism": "sasl.mechanism",
@@ -62,7 +71,7 @@ def client_config(subscription: Subscription) -> dict[str, Any]:
         "allow.auto.create.topics": False,
         "auto.commit.interval.ms": 200,
         "enable.partition.eof": True,
-        "topic.metadata.refresh.interval.ms": 10_000,  # to notice a topic created after the start
+        "topic.metadata.refresh.interval.ms": 10_000,  # to notice new topics and partitions
         "logger": log,
     }
     if url.user is not None or "sasl_mechanism" in options:
@@ -126,9 +135,9 @@ class _Partition:
     def at(self, offset: int = -1) -> TopicPartition:
         return TopicPartition(self.topic, self.number, offset)
 
-    def first_unfinished(self) -> TopicPartition:
+    def first_unfinished(self) -> int:
         first = next(iter(self.unfinished), None)
-        return self.at(first.offset if first else self.position or 0)
+        return first.offset if first else self.position or 0
 
 
 class KafkaSource:
@@ -143,14 +152,30 @@ class KafkaSource:
         # Partitions whose first unfinished offset may have changed.
         self._moved: set[_Partition] = set()
         self._partitions: dict[tuple[str | None, int | None], _Partition] = {}
+        # Revoked partitions with unfinished jobs, which the current rebalance may return.
+        self._suspended: dict[tuple[str | None, int | None], _Partition] = {}
+        self._check_suspended_at = 0.0
+        self._must_rejoin = False
         # When the buffer was found full, and the scheduler's progress by then.
         self._full_since: tuple[float, int] | None = None
         self._lag_at = 0.0
         self._closing = False
+        config = {"error_cb": self._on_error, **client_config(subscription)}
+        if subscription.start == "now":
+            config["auto.offset.reset"] = "earliest"
         try:
-            self._client = Consumer({"error_cb": self._on_error, **client_config(subscription)})
+            self._client = Consumer(config)
         except KafkaException as error:
             raise ConsumerError(f"invalid Kafka configuration: {error.args[0].str()}") from error
+        self._topics = Topics(self._client, self._state)
+        self._start = None
+        if subscription.start == "now":
+            self._start = StartAtEnd(self._client, subscription.names, self._warn)
+        self._session_seconds = float(config.get("session.timeout.ms", _DEFAULT_SESSION_MS)) / 1000
+        # The other protocols revoke every partition at each rebalance.
+        self._is_incremental = config.get("group.protocol") == "consumer" or "cooperative" in str(
+            config.get("partition.assignment.strategy")
+        )
 
     def poll(self) -> None:
         try:
@@ -162,8 +187,13 @@ class KafkaSource:
     def _poll(self) -> None:
         self._store_offsets()
         self._measure_lag()
+        self._topics.check()
+        self._check_suspended()
         if self._scheduler.closed:
             time.sleep(POLL_SECONDS)  # librdkafka sends heartbeats from its own thread.
+        elif self._must_rejoin:
+            self._client.unsubscribe()
+            self._must_rejoin = self._subscribed = False
         elif not self._subscribed:
             self._subscribe()
         elif not self._has_room():
@@ -184,7 +214,7 @@ class KafkaSource:
                 list(self._subscription.names),
                 on_assign=self._on_assign,
                 on_revoke=self._on_revoke,
-                on_lost=self._on_revoke,
+                on_lost=self._on_lost,
             )
         except KafkaException as error:
             raise ConsumerError(f"invalid Kafka configuration: {error.args[0].str()}") from error
@@ -192,9 +222,15 @@ class KafkaSource:
 
     def _reconnect(self) -> None:
         """librdkafka reports that all brokers are down, but not that one is back."""
-        with suppress(KafkaException):
-            self._client.list_topics(self._subscription.names[0], timeout=_RECONNECT_SECONDS)
+        if self._responds():
             self._state.broker_available = True
+
+    def _responds(self) -> bool:
+        try:
+            self._client.list_topics(self._subscription.names[0], timeout=_RECONNECT_SECONDS)
+        except KafkaException:
+            return False
+        return True
 
     def _fetch(self) -> None:
         """Passes the records that have arrived to the scheduler together, so they form batches."""
@@ -237,10 +273,11 @@ class KafkaSource:
         partition = self._partitions.get((record.topic(), record.partition()))
         error = record.error()
         if error is not None and error.code() != KafkaError._PARTITION_EOF:
-            self._on_error(error)
+            self._on_record_error(record.topic(), partition, error)
             return None
         if partition is None:
             return None
+        self._topics.clear(partition.topic, partition.number)
         offset = record.offset() or 0
         if partition.position is not None and offset > partition.position:
             self._check_gap(partition, partition.position, offset)
@@ -260,6 +297,18 @@ class KafkaSource:
         partition.position = offset + 1
         return job
 
+    def _on_record_error(
+        self, topic: str | None, partition: _Partition | None, error: KafkaError
+    ) -> None:
+        was_denied = partition and self._topics.is_denied(partition.topic, partition.number)
+        number = partition.number if partition else None
+        if not topic or not self._topics.failed(topic, number, error):
+            self._on_error(error)
+        elif partition and not was_denied and not partition.paused:
+            # This makes librdkafka report the partition's end again, once it can read it.
+            self._set_paused([partition], True)
+            self._set_paused([partition], False)
+
     def _check_gap(self, partition: _Partition, start: int, end: int) -> None:
         """Reports deleted offsets. Compaction and transaction markers leave harmless gaps."""
         # Each fetch response updates the cached first offset.
@@ -277,11 +326,17 @@ class KafkaSource:
     def _store_offsets(self) -> None:
         """Lets librdkafka commit each partition up to its first unfinished record."""
         for job in self._scheduler.take_finished():
-            partition = self._partitions[job.message.topic, job.partition]
+            key = job.message.topic, job.partition
+            partition = self._partitions.get(key) or self._suspended[key]
             partition.size -= partition.unfinished.pop(job)
-            self._moved.add(partition)
+            if key in self._partitions:
+                self._moved.add(partition)
         if self._moved:
-            offsets = [partition.first_unfinished() for partition in self._moved]
+            metadata = (self._start.metadata,) if self._start else ()
+            offsets = [
+                TopicPartition(each.topic, each.number, each.first_unfinished(), *metadata)
+                for each in self._moved
+            ]
             self._moved.clear()
             try:
                 self._client.store_offsets(offsets=offsets)
@@ -340,28 +395,83 @@ class KafkaSource:
         self._state.waiting = waiting if is_known else None
 
     def _on_assign(self, _: Consumer, assigned: list[TopicPartition]) -> None:
-        for new in assigned:
-            self._partitions[new.topic, new.partition] = _Partition(new.topic, new.partition)
-        if not self._partitions:  # Other members have them all.
-            self._state.fetched = True
-        if not assigned or self._closing:
+        if self._closing:
             return
         try:
-            for known in self._client.committed(assigned, timeout=_REQUEST_SECONDS):
-                if known.offset >= 0:
-                    self._partitions[known.topic, known.partition].position = known.offset
+            starts = self._start.offsets() if self._start else {}
+        except KafkaException as error:
+            # The records of partitions that are not in `_partitions` are ignored.
+            self._warn(f"cannot find out where the group starts, retrying: {describe(error)}")
+            self._must_rejoin = True
+            self._lose_suspended()
+            return
+        committed = self._committed(assigned)
+        offsets = [self._add((p.topic, p.partition), committed, starts) for p in assigned]
+        self._lose_suspended()
+        if not self._partitions:  # Other members have them all.
+            self._state.fetched = True
+        (self._client.incremental_assign if self._is_incremental else self._client.assign)(offsets)
+
+    def _committed(self, assigned: list[TopicPartition]) -> dict[Key, int]:
+        try:
+            known = self._client.committed(assigned, timeout=_REQUEST_SECONDS) if assigned else []
         except KafkaException as error:
             self._warn(f"cannot check for records that were deleted unread: {describe(error)}")
+            return {}
+        return {(each.topic, each.partition): each.offset for each in known if each.offset >= 0}
+
+    def _add(self, key: Key, committed: dict[Key, int], starts: dict[Key, int]) -> TopicPartition:
+        """Takes an assigned partition, and returns where to read it."""
+        kept = self._suspended.get(key)
+        # A later offset shows that another member has had the partition meanwhile.
+        if kept and kept.position is not None and committed.get(key, 0) <= kept.position:
+            self._partitions[key] = self._suspended.pop(key)
+            self._moved.add(kept)
+            return kept.at(kept.position)
+        self._partitions[key] = partition = _Partition(*key, position=committed.get(key))
+        if key in committed or key not in starts:
+            return partition.at(OFFSET_INVALID)
+        partition.position = starts[key] if starts[key] >= 0 else None
+        return partition.at(starts[key])
 
     def _on_revoke(self, _: Consumer, revoked: list[TopicPartition]) -> None:
+        """Keeps the jobs until the next assignment shows whether their partitions are lost."""
         if self._closing:
             return
         self._store_offsets()
         keys = [(old.topic, old.partition) for old in revoked]
-        lost = [self._partitions.pop(key) for key in keys if key in self._partitions]
-        self._scheduler.drop(job for partition in lost for job in partition.unfinished)
+        taken = [self._partitions.pop(key) for key in keys if key in self._partitions]
+        for partition in taken:
+            self._topics.clear(partition.topic, partition.number)
+            if partition.unfinished:
+                self._suspended[partition.topic, partition.number] = partition
+        self._check_suspended_at = time.monotonic() + self._session_seconds
+        if self._is_incremental:
+            self._lose_suspended()
         # librdkafka would keep a partition paused if it is assigned again.
-        self._set_paused([partition for partition in lost if partition.paused], False)
+        self._set_paused([partition for partition in taken if partition.paused], False)
+
+    def _on_lost(self, client: Consumer, lost: list[TopicPartition]) -> None:
+        try:
+            self._on_revoke(client, lost)
+        finally:
+            if not self._closing:
+                self._lose_suspended()
+
+    def _check_suspended(self) -> None:
+        """No assignment follows if the last topic is deleted, or the group is out of reach."""
+        if not self._suspended:
+            return
+        self._lose_suspended(self._topics.absent)
+        if time.monotonic() >= self._check_suspended_at:
+            if not self._responds():
+                self._lose_suspended()
+            self._check_suspended_at = time.monotonic() + _RECONNECT_SECONDS
+
+    def _lose_suspended(self, topics: set[str] | None = None) -> None:
+        keys = [key for key in self._suspended if topics is None or key[0] in topics]
+        lost = [self._suspended.pop(key) for key in keys]
+        self._scheduler.drop(job for partition in lost for job in partition.unfinished)
 
     def _on_error(self, error: KafkaError) -> None:
         if error.fatal() or error.code() == KafkaError._FATAL:

@@ -4,12 +4,14 @@ import math
 import threading
 import time
 from datetime import UTC, datetime
+from functools import partial
 
 from .._envelope import to_text
 from .._errors import is_setup_error, sqlstate
 from .._sql import Rows
 from ._calls import Call, Calls, call, text_of
-from ._errors import ConsumerError, describe
+from ._errors import describe
+from ._listener import give_way
 from ._queue import Queue
 from ._report import Report
 from ._runtime import Runtime
@@ -86,8 +88,8 @@ class Maintenance:
             while not self._finishing and time.monotonic() < retry_at:
                 await self._signal.wait(retry_at - time.monotonic())
         signed_off = self.started and self._graceful and await self._heartbeat(session, "stop")
-        if signed_off and self._state.has_queue:
-            await self._run(session, "release its keys", self._calls.fetch())
+        if signed_off and (release := self._calls.fetch()):
+            await self._run(session, "release its keys", release)
 
     async def _resume(self, session: Session) -> None:
         self._state.outage(no_response())
@@ -97,7 +99,7 @@ class Maintenance:
         """Does what is due. Returns False if it must be tried again after a backoff."""
         if self._check_wanted and not await self._check(session):
             return False
-        if self._stopping_due and self._state.has_runs:
+        if self._stopping_due and self._calls.records_stopping:
             self._stopping_due = not await self._heartbeat(session, "stopping")
         if time.monotonic() >= self._report_at or self._state.lost > self._reported_lost:
             self._report_at = time.monotonic() + self._settings.report_interval
@@ -131,20 +133,14 @@ class Maintenance:
 
     async def _inspect_schema(self, session: Session) -> bool:
         """Learns which of the newer functions the schema has. Returns False if it cannot tell."""
-        settings, state = self._settings, self._state
-        no_rows = settings.consumer, state.run, "", 0
         try:
-            state.has_queue = await self._may_call(session, call("inbox_fetch", *no_rows))
-            if state.has_queue:
-                by_lanes = call("inbox_fetch_lanes", *no_rows, 1)
-                state.has_runs = await self._may_call(session, by_lanes)
-                if not state.mysql:
-                    await self._check_isolation(session)
+            await self._calls.inspect(partial(self._may_call, session))
+            if self._calls.needs_read_committed:
+                await self._check_isolation(session)
         except Exception as error:
             await self._failed(session, "fetch from its queue", describe(error))
             return False
-        if not state.has_runs:
-            self._report_older_schema()
+        self._calls.report_older_schema()
         return True
 
     async def _may_call(self, session: Session, probe: Call) -> bool:
@@ -156,19 +152,7 @@ class Maintenance:
             raise
         return True
 
-    def _report_older_schema(self) -> None:
-        settings, state = self._settings, self._state
-        missing, effect = "inbox_fetch", "many failing keys can stall the others"
-        if state.has_queue:
-            missing, effect = "inbox_fetch_lanes", "a restart can count against a running message"
-        problem = f"{missing} is missing from the schema, or this login may not call it"
-        hint = "Hint: run outbox migrate, then restart the consumer"
-        if not settings.transactional or not (state.has_queue or settings.has_broker):
-            raise ConsumerError(f'consumer "{settings.consumer}" stopped: {problem}. {hint}')
-        state.warn(f"{problem}, so {effect}. {hint}")
-
     async def _check_isolation(self, session: Session) -> None:
-        """Above READ COMMITTED, a fetch would conflict with the relay and the handlers."""
         [[(level,)]] = await session.transaction(_STATEMENT_SECONDS, call("isolation"))
         if to_text(level) == "read committed":
             return
@@ -210,12 +194,11 @@ class Maintenance:
     async def _heartbeat(self, session: Session, event: str, *before: Call) -> bool:
         state, lost = self._state, self._state.lost
         calls = [*before, self._calls.heartbeat(event, lost - self._reported_lost)]
-        if state.has_runs:
-            calls.append(call("inbox_run_report", state.consumer, state.run, self.report.to_json()))
-        results = await self._run_all(session, "report progress", *calls)
+        report = self._calls.report(self.report.to_json)
+        results = await self._run_all(session, "report progress", *calls, *report)
         if results:
             state.careful, self._reported_lost = bool(results[len(before)][0][0]), lost
-            if state.has_runs:
+            if report:
                 self.report.apply_response(text_of(results[-1]))
         if self._scheduler.paused:
             self._report_at = min(self._report_at, time.monotonic() + _PAUSED_REPORT_SECONDS)
@@ -237,6 +220,7 @@ class Maintenance:
         try:
             return await session.transaction(_STATEMENT_SECONDS, *calls)
         except Exception as error:
+            give_way(error)
             reason = describe(error)
         await self._failed(session, action, reason)
         return []

@@ -26,6 +26,13 @@ _PREFETCH_MAX = 65_535
 _SECONDS_MAX = 1e9
 
 
+class _Default(str):
+    """A default value that can be told from the same value as an argument."""
+
+
+_RETRY: Any = _Default("retry")
+
+
 class Options:
     """The constructor of both consumers."""
 
@@ -52,7 +59,7 @@ class Options:
         handler_timeout: timedelta = timedelta(minutes=10),
         on_dead: Literal["skip", "block_key"] = "skip",
         on_dead_letter: Callable[[DeadLetter], object] | None = None,
-        on_unknown_type: Literal["retry", "dead_letter"] = "retry",
+        on_unknown_type: Literal["retry", "dead_letter"] = _RETRY,
         max_pending: int = 1000,
         id_header: str | None = None,
         instance: str | None = None,
@@ -89,6 +96,7 @@ class Options:
             on_dead: "block_key" holds a key until its dead letter is redriven or deleted.
             on_dead_letter: Receives each `DeadLetter` after it is committed.
             on_unknown_type: "retry" lets a message without a handler wait for a newer process.
+                That is the default, which also logs one warning for each such type.
             max_pending: The most unfinished messages from the broker in memory.
             id_header: A header with the message's UUID, such as "id" for Debezium's format.
             instance: This process's name in progress reports. The default is the host name.
@@ -158,6 +166,7 @@ class Options:
             max_pending=max_pending,
             block_key=on_dead == "block_key",
             retries_unknown_type=on_unknown_type == "retry",
+            explains_unknown_type=on_unknown_type is _RETRY,
             initial_backoff=_seconds("initial_backoff", initial_backoff),
             max_backoff=_seconds("max_backoff", max_backoff),
             handler_timeout=_seconds("handler_timeout", handler_timeout),
@@ -193,10 +202,7 @@ def _for_one(handler: Any) -> Callable[[list[ReceivedMessage], Any], object]:
 def _start(subscription: Subscription | None) -> str | None:
     if subscription is None or _source_kind(subscription) != "kafka":
         return None
-    policy = str(subscription.client_config.get("auto.offset.reset", "earliest")).lower()
-    if policy in ("earliest", "smallest", "beginning"):
-        return "beginning"
-    return "now" if policy in ("latest", "largest", "end") else None
+    return subscription.start
 
 
 def _source_kind(subscription: Subscription | None) -> str:

@@ -9,7 +9,6 @@ from typing import NamedTuple
 
 from .._sql import Rows
 from ._calls import Call, Calls
-from ._job import deferred_job
 from ._scheduler import Scheduler
 from ._settings import Settings
 from ._state import State
@@ -24,6 +23,12 @@ _RENEW_SECONDS = 1
 _GIVE_BACK_SECONDS = 1
 # Further retries wait for the next fetch, so memory does not grow with the failing keys.
 _BACKOFFS_MAX = 1024
+
+
+def poll_pause(quiet: float, has_had_rows: bool = True) -> float:
+    """Returns the wait before the next poll of a queue that has been quiet for so many seconds."""
+    limit = _QUIET_SECONDS + quiet / 1000 if has_had_rows else _IDLE_SECONDS
+    return max(min(quiet / 8, limit, _IDLE_SECONDS), _SOON_SECONDS)
 
 
 class Fetch(NamedTuple):
@@ -114,24 +119,20 @@ class Queue:
                 heapq.heappop(self._backoffs)
             self._check_leases()
             room, lane_rows = self._room(), self._window.lane_rows
-        if not room and not self._state.has_queue:
-            return None
         held = self._scheduler.held()
-        return Fetch(self._calls.fetch(held, room, lane_rows), room, held, now)
+        fetch = self._calls.fetch(held, room, lane_rows)
+        return None if fetch is None else Fetch(fetch, room, held, now)
 
     def end(self, fetch: Fetch, rows: Rows) -> None:
         """Passes the rows of a fetch to the workers."""
-        jobs = [job for job in map(deferred_job, rows) if job.lane not in fetch.held]
-        if not self._state.has_queue:
-            for job in jobs:
-                job.limit = 1
+        jobs = [job for job in self._calls.fetched_jobs(rows) if job.lane not in fetch.held]
         now = time.monotonic()
         with self._lock:
             self._check_leases()  # A renewal that comes too late does not restore them.
             self._leased_at = fetch.began_at
             if jobs:
                 self._rows_at, self._rows_gap = now, now - self._rows_at
-            if self._state.has_queue and len(jobs) * 4 >= fetch.max_rows:
+            if self._calls.suggests_more(len(jobs), fetch.max_rows):
                 self._pause = 0
             elif not (self._settings.has_broker or self._listens):
                 self._pause = min(self._pause, self._poll_pause(now))
@@ -142,8 +143,7 @@ class Queue:
     def _poll_pause(self, now: float) -> float:
         """Follows the time between messages, so that a single one starts no burst of polls."""
         gap = max(now - self._rows_at, self._rows_gap or 0)
-        limit = _IDLE_SECONDS if self._rows_gap is None else _QUIET_SECONDS + gap / 1000
-        return max(min(gap / 8, limit, _IDLE_SECONDS), _SOON_SECONDS)
+        return poll_pause(gap, has_had_rows=self._rows_gap is not None)
 
     def _check_leases(self) -> None:
         """Without a transaction, only its lease keeps a message from running in two processes."""

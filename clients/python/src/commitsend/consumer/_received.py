@@ -4,11 +4,13 @@ import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
+from decimal import Decimal
 from typing import Any
 from uuid import UUID
 
 from .._envelope import TYPE
 from ._errors import Permanent
+from ._numbers import OnInexactNumber, check_numbers, require_policy
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
@@ -51,16 +53,26 @@ class ReceivedMessage:
         """The key as text. Invalid UTF-8 is replaced."""
         return None if self.key is None else self.key.decode(errors="replace")
 
-    def json(self) -> Any:
+    def json(self, *, decimal: bool = False, on_inexact_number: OnInexactNumber = "warn") -> Any:
         """Returns the payload decoded as JSON.
+
+        Args:
+            decimal: Return each number with a fraction or an exponent as a `Decimal`.
+            on_inexact_number: What happens if a `float` cannot hold a number's digits. "warn"
+                rounds it and logs one warning for each event type, "round" only rounds it, and
+                "fail" raises `Permanent`.
 
         Raises:
             Permanent: The payload is not JSON.
         """
+        require_policy(on_inexact_number)
         try:
-            return json.loads(self.payload)
-        except (ValueError, RecursionError) as error:
+            value = json.loads(self.payload, parse_float=Decimal if decimal else None)
+        except (ValueError, ArithmeticError, RecursionError) as error:
             raise Permanent(f"the payload is not valid JSON: {error}") from error
+        if not decimal:
+            check_numbers(self.type, self.payload, value, on_inexact_number)
+        return value
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

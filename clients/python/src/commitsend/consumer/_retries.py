@@ -60,6 +60,11 @@ def postponement(settings: Settings, state: State, failure: Failure) -> Deferral
     return None
 
 
+def split_limit(batch_size: int) -> int:
+    """Returns the size of the largest batch that the jobs of a failed one may join."""
+    return batch_size // 2
+
+
 def awaits_deploy(settings: Settings, error: Exception) -> bool:
     """Returns whether the error is an unknown event type that a newer process may know."""
     return isinstance(error, UnknownType) and settings.retries_unknown_type

@@ -16,6 +16,7 @@ from ._calls import Call, call
 from ._connections import Connections
 from ._errors import ConsumerError, describe
 from ._link import Link
+from ._listener import give_way
 from ._runtime import Runtime
 from ._state import State
 from ._trace import traceback_of
@@ -195,6 +196,7 @@ class Session:
                     return True
                 await self.transaction(PROBE_SECONDS, check)
         except Exception as error:
+            give_way(error)
             self.stop_if_fatal(error)
             self._state.outage(error)
             return False

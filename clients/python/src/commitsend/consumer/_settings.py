@@ -38,6 +38,8 @@ class Settings:
     max_pending: int
     block_key: bool
     retries_unknown_type: bool
+    # The user has not set `on_unknown_type`, and may not expect a key to wait.
+    explains_unknown_type: bool
     initial_backoff: float
     max_backoff: float
     handler_timeout: float

@@ -24,6 +24,14 @@ class Subscription:
     max_pending: int
     client_config: Mapping[str, Any] = field(repr=False)
 
+    @property
+    def start(self) -> str | None:
+        """Where a new Kafka group starts: "beginning" or "now". None if it is neither."""
+        policy = str(self.client_config.get("auto.offset.reset", "earliest")).lower()
+        if policy in ("earliest", "smallest", "beginning"):
+            return "beginning"
+        return "now" if policy in ("latest", "largest", "end") else None
+
 
 @dataclass(frozen=True)
 class Feed:

@@ -15,6 +15,7 @@ from ._metrics import Metrics
 _REPEAT_SECONDS = 10
 # A timeout this soon after the pool was found exhausted is not the database's fault.
 _EXHAUSTED_SECONDS = 1
+_UNKNOWN_TYPES_MAX = 100
 
 
 class Health(StrEnum):
@@ -46,7 +47,8 @@ class State:
         self.mysql = False
         # A process of this consumer crashed lately, so each attempt is recorded before it begins.
         self.careful = False
-        # The schema has `inbox_fetch` and `inbox_requeue`, and this login may call them.
+        # The schema has `inbox_fetch` and `inbox_requeue`, and this login may call them. Only
+        # `Calls` uses this and the next.
         self.has_queue = False
         # The same for `inbox_fetch_lanes` and the functions that came with it.
         self.has_runs = False
@@ -55,6 +57,8 @@ class State:
         # The first fetch has returned, or there is nothing to read.
         self.fetched = False
         self.broker_available = True
+        # No topic that it should read is missing or forbidden.
+        self.topics_available = True
         self.database_available = True
         # The number of unfinished messages in the broker, if known.
         self.waiting: int | None = None
@@ -64,6 +68,7 @@ class State:
         self._lock = threading.Lock()
         self._quiet_until: dict[str, float] = {}
         self._exhausted_at = -math.inf
+        self._unknown_types: set[str] = set()
 
     def stop(self, cause: str) -> None:
         self.stop_cause = self.stop_cause or cause
@@ -84,7 +89,7 @@ class State:
             return Health.STOPPED
         if not self.database_available:
             return Health.DATABASE_UNAVAILABLE
-        if not self.broker_available:
+        if not (self.broker_available and self.topics_available):
             return Health.BROKER_UNAVAILABLE
         return Health.RUNNING if self.fetched else Health.STARTING
 
@@ -111,6 +116,18 @@ class State:
                 f"messages that ran during a crash are suspects, and run {suspect_limit} at a time"
             )
             self.warn_rarely(text, text, math.inf)
+
+    def report_unknown_type(self, event_type: str) -> None:
+        """Explains the default of `on_unknown_type` once for each type."""
+        with self._lock:
+            if event_type in self._unknown_types or len(self._unknown_types) >= _UNKNOWN_TYPES_MAX:
+                return
+            self._unknown_types.add(event_type)
+        self.warn(
+            f'no handler for event type "{event_type}", so its message is retried and its key '
+            "waits. Hint: add a handler, or call `ignore` for the type. Set on_unknown_type to "
+            '"dead_letter" to dead-letter such messages at once, or to "retry" to keep waiting'
+        )
 
     def warn_rarely(self, subject: str, text: str, pause: float = _REPEAT_SECONDS) -> None:
         """Warns about each subject at most once in `pause` seconds."""

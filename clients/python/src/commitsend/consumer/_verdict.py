@@ -17,6 +17,11 @@ class Verdict(Enum):
     # It waits in the queue, or its job is outdated.
     WAITING = "w"
 
+    @property
+    def advances(self) -> bool:
+        """Whether the next message of the lane may run."""
+        return self is not Verdict.DEFER and self is not Verdict.WAITING
+
 
 # A lookup is cheaper than a call of the enum.
 _BY_LETTER = {verdict.value: verdict for verdict in Verdict}

@@ -2,7 +2,6 @@
 
 import time
 from collections.abc import Hashable
-from dataclasses import replace
 
 from .._envelope import to_text
 from ._attempt import Attempt, Failure, Outcome
@@ -10,11 +9,12 @@ from ._attempt_without_transaction import AttemptWithoutTransaction
 from ._calls import text_of
 from ._errors import describe
 from ._job import Deferral, Job
+from ._listener import give_way
 from ._log import log
 from ._parts import Parts
 from ._received import DeadLetter
 from ._requeue import next_group, requeue
-from ._retries import awaits_deploy, failed_attempt, postponement
+from ._retries import awaits_deploy, failed_attempt, postponement, split_limit
 from ._session import Session, Work, no_response
 from ._settings import backoff
 from ._verdict import Verdict
@@ -34,6 +34,7 @@ class Worker:
         self._scheduler = parts.scheduler
         self._state = parts.state
         self._queue = parts.queue
+        self._calls = parts.calls
         self._seconds = parts.settings.statement_timeout
         self._new_attempt = Attempt if parts.settings.transactional else AttemptWithoutTransaction
 
@@ -97,14 +98,14 @@ class Worker:
         for job, verdict in verdicts.items():
             after_commit = Verdict.WAITING if job.deferred else Verdict.DUPLICATE
             if verdict is Verdict.DEFER:
-                if state.has_runs and not job.deferred:
+                if self._calls.may_await_drain(job):
                     held_up.append(job)
                 else:
                     job.deferral = Deferral()
             elif job.suspected_commit is not None and verdict is after_commit:
                 job.deferral = job.suspected_commit
             else:
-                self._finish(job, waits=verdict is Verdict.WAITING)
+                self._finish(job, waits=not verdict.advances)
                 if verdict is not Verdict.APPLY and not job.deferred:
                     state.metrics.count("duplicates")
                 if verdict is Verdict.DEAD_LETTERED:
@@ -121,7 +122,7 @@ class Worker:
 
         The other lanes move to the queue. Returns the pause of those that stay.
         """
-        [rows] = await session.transaction(self._seconds, self._parts.calls.draining(jobs))
+        [rows] = await session.transaction(self._seconds, self._calls.draining(jobs))
         now, waits = time.monotonic(), []
         moving: set[Hashable] = set()
         for job, draining in zip(jobs, text_of(rows), strict=True):
@@ -144,6 +145,7 @@ class Worker:
     async def _failed(self, session: Session, batch: list[Job], failure: Failure) -> None:
         """Decides by a probe whether a failure is an outage or the fault of its messages."""
         settings, state = self._settings, self._state
+        give_way(failure.error)
         if not failure.ran:
             session.stop_if_fatal(failure.error)
         if failure.ticket is not None and failure.ended is not False:
@@ -156,6 +158,9 @@ class Worker:
         self._fail_on_timeout(session, batch, failure)
         await session.rollback(self._seconds)
         ended_by_handler = failure.ended and not state.mysql
+        is_unknown = len(failure.ran) == 1 and awaits_deploy(settings, failure.error)
+        if is_unknown and settings.explains_unknown_type:
+            state.report_unknown_type(failure.ran[0].message.type)
         may_wait = failure.ran and not ended_by_handler
         if may_wait and (deferral := postponement(settings, state, failure)):
             await self._postpone(session, batch, failure.ran, deferral)
@@ -174,21 +179,19 @@ class Worker:
             if not awaits_deploy(settings, failure.error):
                 state.warn(f"splitting a batch of {len(batch)}: {describe(failure.error)}")
             for job in batch:
-                job.limit = len(batch) // 2
+                job.limit = split_limit(len(batch))
         await self._defer_all(session, batch)
 
     def _suspect_commit(self, failure: Failure) -> None:
         for job in failure.ran:
-            job.suspected_commit = failed_attempt(self._settings, self._state, job, failure)
-            if job.deferred and self._state.has_queue:
-                # Its verdict is the same if it only waits behind another message of its key.
-                job.suspected_commit = replace(job.suspected_commit, retry=0, uses_attempt=False)
+            deferral = failed_attempt(self._settings, self._state, job, failure)
+            job.suspected_commit = self._calls.suspected_commit(job, deferral)
 
     async def _postpone(
         self, session: Session, batch: list[Job], ran: list[Job], deferral: Deferral
     ) -> None:
         self._state.metrics.count("postponed", len(ran))
-        if self._state.has_queue:
+        if self._calls.can_store(deferral):
             for job in ran:
                 job.deferral = deferral
             await self._defer_all(session, batch)
@@ -221,7 +224,7 @@ class Worker:
         backoffs = []
         left = [(job, job.deferral) for job in batch if job.deferral is not None and not job.done]
         while left:
-            group = next_group(self._state, left)
+            group = next_group(left, self._calls.requeues_max)
             del left[: len(group)]
             self._fail_on_timeout(session, batch, Failure(no_response()))
             try:

@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 from typing import Any, Unpack
 
 from .._drivers.bridge import finish
+from .._follow_up import handling
 from .._inbox import HandlerKindError, reject_coroutine
 from .._message import Message, MessageOptions, to_row
 from ..consumer import Delivery, ReceivedMessage
@@ -54,7 +55,8 @@ async def _run(
 ) -> None:
     block = nullcontext(tx) if transactional else delivery(lambda: nullcontext(tx), is_async)
     async with block as argument:
-        await call(handler, (message, argument), is_async, "run_handler_async")
+        with handling([message]):
+            await call(handler, (message, argument), is_async, "run_handler_async")
 
 
 @asynccontextmanager
