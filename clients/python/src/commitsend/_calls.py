@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, fields, replace
 from datetime import datetime, timedelta
 from typing import Generic, TypedDict, TypeVar
 from uuid import UUID
@@ -94,6 +94,7 @@ class Call(Generic[T]):
     parse: Callable[[str], T]
     on_fake: Callable[[_fake.Fake], T]
     role: str = "outbox_writer"
+    is_ordered: bool = False
 
     def run(self, tx: object, schema: str, allow_autocommit: bool) -> T:
         query = self._query(schema, allow_autocommit)
@@ -104,6 +105,7 @@ class Call(Generic[T]):
             raise no_transaction(self.name)
         if driver.mysql:
             query = _mysql.call(self.name, *self.mysql_arguments(driver), role=self.role)
+            query = replace(query, is_ordered=self.is_ordered)
         return self._result(driver.fetch(query))
 
     async def run_async(self, tx: object, schema: str, allow_autocommit: bool) -> T:
@@ -117,7 +119,7 @@ class Call(Generic[T]):
 
     def _query(self, schema: str, allow_autocommit: bool) -> Query:
         guard = None if allow_autocommit else self.name
-        return Query(self.template, self.params, schema, self.role, guard)
+        return Query(self.template, self.params, schema, self.role, guard, self.is_ordered)
 
     def _result(self, rows: Rows) -> T:
         value = rows[0][0]
@@ -201,7 +203,8 @@ def enqueue_once(message: Message, dedup_key: Key, dedup_window: timedelta) -> C
     def on_fake(fake: _fake.Fake) -> UUID:
         return fake.enqueue_once(row, dedup[0], dedup_window)
 
-    return Call("enqueue_once", _ENQUEUE_ONCE, (*dedup, *row), on_mysql, UUID, on_fake)
+    params, has_key = (*dedup, *row), row.key is not None
+    return Call("enqueue_once", _ENQUEUE_ONCE, params, on_mysql, UUID, on_fake, is_ordered=has_key)
 
 
 def erase(

@@ -55,6 +55,8 @@ def enqueue_many(
         raise no_transaction("enqueue")
     if not rows:
         return []
+    if hasattr(driver, "hold") and (ids := driver.hold(rows, schema)):
+        return list(ids)
     if driver.mysql:
         return _mysql.enqueue(driver, rows)
     return [UUID(row[0]) for row in driver.fetch(query)]

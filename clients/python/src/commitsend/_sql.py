@@ -24,6 +24,8 @@ class Query:
     role: str = "outbox_writer"
     # The public function that sends this statement, if it must run in a transaction.
     guard: str | None = None
+    # It gives a message its place in the order of a key.
+    is_ordered: bool = False
 
     def __post_init__(self) -> None:
         require_text("schema", self.schema)
@@ -102,6 +104,11 @@ def enqueue(rows: Sequence[Row], schema: str, allow_autocommit: bool) -> Query:
         return Query(*_enqueue_one(rows[0]), schema, guard=guard)
     columns = [list(column) for column in zip(*rows, strict=True)]
     return Query(_ENQUEUE_MANY, columns, schema, guard=guard)
+
+
+def enqueue_nothing(schema: str) -> Query:
+    """Returns a statement that needs what an enqueue needs, and writes nothing."""
+    return Query("select {schema}.enqueue_many_bytes(null, null)::text", (), schema)
 
 
 def _enqueue_one(row: Row) -> tuple[str, list[object]]:

@@ -54,11 +54,15 @@ async def enqueue_many(
     if _fake.active is not None:
         return _fake.active.enqueue(to_rows(list(messages)))
     driver = async_driver(tx)
-    batch = list(messages)
-    query = _sql.enqueue(to_rows(batch), schema, allow_autocommit)
+    rows = to_rows(list(messages))
+    query = _sql.enqueue(rows, schema, allow_autocommit)
     if not allow_autocommit and await driver.autocommits():
         raise no_transaction("enqueue")
-    return [UUID(row[0]) for row in await driver.fetch(query)] if batch else []
+    if not rows:
+        return []
+    if hasattr(driver, "hold") and (ids := await driver.hold(rows, schema)):
+        return list(ids)
+    return [UUID(row[0]) for row in await driver.fetch(query)]
 
 
 async def enqueue_once(

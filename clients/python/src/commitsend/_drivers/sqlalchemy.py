@@ -1,23 +1,24 @@
 """SQLAlchemy's Session and Connection."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from typing import Any
-from weakref import WeakKeyDictionary
+from uuid import UUID
 
-from sqlalchemy import Connection, inspect, select, text
+from sqlalchemy import Connection, text
 from sqlalchemy.exc import UnboundExecutionError
 from sqlalchemy.orm import Session, scoped_session
 
 from .._errors import FAKE_HINT
+from .._message import Row
 from .._sql import Query, Rows
 from . import raw_autocommits
+from .sqlalchemy_held import hold, locks_at_each_call
+from .sqlalchemy_locks import lock_changed_rows
 
 MYSQL_DIALECTS = ("mysql", "mariadb")
 # Other names may belong to dialects that extend PostgreSQL's.
 _UNSUPPORTED_DIALECTS = ("sqlite", "mssql", "oracle")
-# The identities of the rows that `_lock_changed_rows` has locked, by transaction.
-_locked: WeakKeyDictionary[object, set[object]] = WeakKeyDictionary()
 
 
 class SQLAlchemy:
@@ -33,6 +34,10 @@ class SQLAlchemy:
     def autocommits(self) -> bool:
         return raw_autocommits(self._connection().connection.driver_connection, self)
 
+    def hold(self, rows: Sequence[Row], schema: str) -> list[UUID] | None:
+        """Keeps messages for the session's next flush and returns their IDs, if they must wait."""
+        return hold(self._target, self._connection(), rows, schema)
+
     def fetch(self, query: Query) -> Rows:
         # Pending updates must take their row locks before the message takes its place in the
         # order of its key. A flush event listener may enqueue too, and must not flush again.
@@ -40,8 +45,8 @@ class SQLAlchemy:
         if isinstance(target, Session) and not target._flushing:
             if target.autoflush:
                 target.flush()
-            else:
-                _lock_changed_rows(target)
+            elif query.is_ordered or locks_at_each_call(target, self._connection()):
+                lock_changed_rows(target)
         params = {f"p{number}": value for number, value in enumerate(query.params, 1)}
         with query.hints():
             result = self._connection().execute(text(query.named()), params)
@@ -84,21 +89,3 @@ class SQLAlchemy:
                 f"MySQL. Hint: pass a session of such a database. {FAKE_HINT}"
             )
         return connection
-
-
-def _lock_changed_rows(session: Session) -> None:
-    """Takes the row locks of a flush. Without autoflush, objects may not be ready for one."""
-    changed = [*filter(session.is_modified, session.dirty), *session.deleted]
-    transaction = session.get_nested_transaction() or session.get_transaction()
-    if not changed or transaction is None:
-        return
-    locked = _locked.setdefault(transaction, set())
-    states: list[Any] = [inspect(each) for each in changed]
-    # A fixed order avoids deadlocks.
-    for state in sorted((s for s in states if s.key not in locked), key=lambda s: repr(s.key)):
-        columns = state.mapper.primary_key
-        row = select(*columns).select_from(state.mapper.persist_selectable)
-        row = row.where(*(a == b for a, b in zip(columns, state.identity, strict=True)))
-        connection = session.connection(bind_arguments={"mapper": state.mapper})
-        connection.execute(row.with_for_update(key_share=True)).close()
-        locked.add(state.key)

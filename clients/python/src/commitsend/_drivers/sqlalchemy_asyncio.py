@@ -1,11 +1,13 @@
 """SQLAlchemy's AsyncSession and AsyncConnection."""
 
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from typing import Any, TypeVar, cast
+from uuid import UUID
 
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncSession, async_scoped_session
 
+from .._message import Row
 from .._sql import Query, Rows
 from .sqlalchemy import SQLAlchemy
 
@@ -30,6 +32,9 @@ class AsyncSQLAlchemy:
 
     async def autocommits(self) -> bool:
         return await self._target.run_sync(lambda target: _blocking(target).autocommits())
+
+    async def hold(self, rows: Sequence[Row], schema: str) -> list[UUID] | None:
+        return await self._target.run_sync(lambda target: _blocking(target).hold(rows, schema))
 
     async def fetch(self, query: Query) -> Rows:
         return await self._target.run_sync(lambda target: _blocking(target).fetch(query))

@@ -16,6 +16,7 @@ from ._calls import FETCHES, LEVELS, Call
 from ._link import Link, NewLink, settle
 from ._pool import Pool
 from ._sessions_sqlalchemy import as_current, is_scoped, joined_session
+from ._strays_sqlalchemy import in_transaction, watch
 
 _DIALECTS = ("postgresql", *MYSQL_DIALECTS)
 
@@ -36,6 +37,7 @@ def links(given: Any, kind: type, factory_kind: type[Any], options: Mapping[str,
         )
     if configured.get("binds"):
         raise ValueError("binds is not supported: the handler must write in one transaction")
+    watch(engine)
     sessions, pool = partial(joined_session, factory, options=options), SQLAlchemyPool(engine)
     return lambda schema: SQLAlchemyLink(schema, engine, sessions, given, pool)
 
@@ -114,6 +116,7 @@ class SQLAlchemyLink(Link):
         session = entered(self._sessions(self._connection), self._is_async)
         self.tx = await self._transaction.enter_async_context(session)
         self._transaction.enter_context(as_current(self._scope, self.tx))
+        self._transaction.enter_context(in_transaction(self._connection))
         return rows
 
     async def begin(self, call: Call) -> Rows:

@@ -6,6 +6,8 @@ from typing import Any
 
 from sqlalchemy.orm import Session
 
+from .._drivers.sqlalchemy_held import handler_sessions
+
 # A commit only flushes, because the consumer must commit the inbox row with the handler's writes.
 _JOINED = {"join_transaction_mode": "rollback_only", "autobegin": True}
 
@@ -14,6 +16,7 @@ def joined_session(factory: Any, connection: Any, options: Mapping[str, Any]) ->
     """Returns a new session that works inside the transaction of `connection`."""
     session = factory(**{**options, **_JOINED, "bind": connection})
     blocking = getattr(session, "sync_session", session)
+    handler_sessions.add(blocking)
     if type(blocking).get_bind is not Session.get_bind:
         # A class that routes its statements would take a second connection from the engine.
         route, ours = blocking.get_bind, getattr(connection, "sync_connection", connection)

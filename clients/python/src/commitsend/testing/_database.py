@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import replace
 from datetime import datetime, timedelta
 from functools import partial
@@ -18,6 +18,7 @@ from .._sql import Query, Rows
 from ..consumer._log import log
 from ..consumer._received import EPOCH
 from ._message import EnqueuedMessage, to_messages
+from ._objects import keeping_objects
 from ._store import Stored, Timer
 from ._transaction import handler_tx
 
@@ -68,6 +69,7 @@ class DatabaseStore:
     ) -> None:
         self._db = Bridge(connection, is_async)
         self._new_tx = partial(handler_tx, connection, is_async, session_options)
+        self._keeping_objects = partial(keeping_objects, connection, is_async)
         self._schema = schema
         self._sql = _Postgres
 
@@ -133,6 +135,9 @@ class DatabaseStore:
             )
         for table in _EMPTIED:
             await self._fetch(f"delete from {sql.table}{table}{sql.returning}")
+
+    def draining(self) -> AbstractAsyncContextManager[object]:
+        return self._keeping_objects()
 
     @asynccontextmanager
     async def attempt(self) -> AsyncIterator[object]:

@@ -14,6 +14,7 @@ from .. import _fake, _sql
 from .._message import Row
 from ._handler import call
 from ._message import EnqueuedMessage, from_row
+from ._objects import keeping_objects
 from ._store import Stored, Timer
 from ._transaction import any_transaction, handler_tx
 
@@ -193,6 +194,9 @@ class MemoryStore:
 
     async def reset(self) -> None:
         self.memory.clear()
+
+    def draining(self) -> AbstractAsyncContextManager[object]:
+        return keeping_objects(self.connection, self.is_async)
 
     @asynccontextmanager
     async def attempt(self) -> AsyncIterator[object]:

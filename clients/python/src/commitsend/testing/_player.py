@@ -8,6 +8,7 @@ from datetime import datetime, timedelta
 from typing import Any, NamedTuple
 from uuid import UUID
 
+from .._follow_up import handling
 from .._message import require_text
 from .._mysql import uuid7
 from .._tracing import trace_context
@@ -114,6 +115,10 @@ class Player:
             subscriber.failures.clear()
 
     async def drain(self, twice: bool) -> int:
+        async with self._store.draining():
+            return await self._drain(twice)
+
+    async def _drain(self, twice: bool) -> int:
         count, position = 0, self._start
         while True:
             async with self._store.session():
@@ -181,6 +186,7 @@ class Player:
 
         block = transaction() if subscriber.transactional else delivery(transaction, self._is_async)
         async with block as argument:
-            with trace_context(messages[0].headers) if len(batch) == 1 else nullcontext():
+            trace = trace_context(messages[0].headers) if len(batch) == 1 else nullcontext()
+            with handling(messages), trace:
                 given = messages if subscriber.batch else messages[0]
                 await call(subscriber.handler, (given, argument), self._is_async)

@@ -54,5 +54,8 @@ class Store(Protocol):
     async def reset(self) -> None:
         """Deletes messages, timers, dedup keys and the inbox."""
 
+    def draining(self) -> AbstractAsyncContextManager[object]:
+        """Surrounds a drain, and keeps the test's objects readable. It needs no `session`."""
+
     def attempt(self) -> AbstractAsyncContextManager[object]:
         """Yields a handler's `tx`, and rolls back after an error. It needs no `session`."""

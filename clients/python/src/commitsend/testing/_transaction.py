@@ -32,7 +32,7 @@ async def handler_tx(
             if not savepoint.is_active:
                 raise TransactionAbortedError
             await settle(tx.commit())  # Only flushes.
-    if is_session:
+    if is_session and not is_async:  # `keeping_objects` reloads an async session's.
         own.expire_all()
 
 
