@@ -18,6 +18,7 @@ export function tablesFilterExcept(...own: string[]): string[] {
       );
     }
   }
-  const rests = own.map((name) => name.slice("outbox_".length));
-  return [rests.length > 0 ? `!outbox_!(${rests.join("|")})` : "!outbox_*"];
+  // Drizzle Kit 0.31 fails on a view that its filter hides.
+  const rests = [...own, "outbox_message_status"].map((name) => name.slice("outbox_".length));
+  return [`!outbox_!(${rests.join("|")})`];
 }

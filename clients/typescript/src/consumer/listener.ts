@@ -1,7 +1,7 @@
 /** Receives the relay's wake-up notifications, on a connection outside the application's pool. */
 import { randomUUID } from "node:crypto";
 import type { Database } from "../database";
-import { isOutOfConnections, rootMessage } from "../errors";
+import { rootMessage } from "../errors";
 import { shortcuts } from "../transaction";
 import { backoff, inTime, sleep } from "./waiting";
 
@@ -71,8 +71,8 @@ export class Listener {
   private stopper: AbortController | undefined;
   /** The `closing` of the last connection that has listened. */
   private current: AbortSignal | undefined;
-  /** Aborts when the listener must give way. */
-  private displaced: AbortController | undefined;
+  /** Set while the listener has a connection that it could give up. */
+  private displacer: AbortController | undefined;
   private probe: { channel: string; arrived: AbortController } | undefined;
   private hasPassedProbe = false;
 
@@ -89,7 +89,7 @@ export class Listener {
 
   /** Closes the connection for some minutes, because another one needs its slot. */
   giveWay(): void {
-    this.displaced?.abort();
+    this.displacer?.abort();
   }
 
   /** Connects in the background. The connection closes with its last subscriber. */
@@ -114,12 +114,14 @@ export class Listener {
     while (!stopping.aborted) {
       const closer = new AbortController();
       const close = (): void => closer.abort();
-      const displaced = (this.displaced = new AbortController()).signal;
+      const displacer = new AbortController();
+      const displaced = displacer.signal;
       displaced.addEventListener("abort", close);
       stopping.addEventListener("abort", close);
       try {
         const connection = await inTime(this.open(closer.signal, close));
         if (connection === undefined) return;
+        this.displacer = displacer;
         if (!(await this.receivesOn(connection, closer.signal))) {
           return log("it connects through a pooler. Hint: set `listen` to a direct connection");
         }
@@ -127,10 +129,10 @@ export class Listener {
         failures = 0;
         await this.untilLost(connection, closer.signal);
       } catch (error) {
-        if (isOutOfConnections(error)) this.giveWay();
         if (!displaced.aborted && ++failures === 1)
           log(`it cannot listen for now: ${rootMessage(error)}`);
       } finally {
+        if (this.displacer === displacer) this.displacer = undefined;
         stopping.removeEventListener("abort", close);
         close();
       }
