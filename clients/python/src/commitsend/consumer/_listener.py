@@ -127,8 +127,6 @@ class _Listener:
             async with AsyncExitStack() as cleanup:
                 obstacle = await self._connect(cleanup)
         except Exception as error:
-            if lacks_connection(error):
-                self.give_way()
             if not self._is_wanted():
                 return 0
             if not self._failures:
@@ -163,6 +161,9 @@ class _Listener:
         notifier = self._notifier()
         try:
             await notifier.commit_one(call("notify", name, name))
+        except Exception as error:
+            give_way(error)
+            raise
         finally:
             await notifier.close()
         # A statement during the wait could borrow the pooler's session that has subscribed.
