@@ -14,9 +14,9 @@ import { libraries, rows, url } from "./support.mjs";
 describe("surroundings", { timeout: 300_000 }, () => {
   it("a default of REPEATABLE READ gives one warning, unless the level is named", async (test) => {
     const { mock } = test.mock.method(console, "warn", () => {});
-    const options = "-c default_transaction_isolation=repeatable\\ read";
-    const pool = new pg.Pool({ connectionString: url, options });
+    const pool = new pg.Pool({ connectionString: url, max: 1, idleTimeoutMillis: 0 });
     test.after(() => pool.end());
+    await pool.query("set default_transaction_isolation = 'repeatable read'");
     await libraries.pg.database.transaction(async () => {});
     await database(pool).transaction(async () => {}, { isolation: "repeatable read" });
     assert.equal(mock.callCount(), 0);
