@@ -28,7 +28,7 @@ begin
               ('{operator,reader}', 'execute on function', '{inbox_messages}'),
               ('{operator}', 'execute on function',
                '{inbox_discard,inbox_erase_traces,inbox_redrive,inbox_release,inbox_rerun,inbox_retry_now,'
-               'inbox_set_paused}'),
+               'inbox_rename,inbox_set_paused}'),
               ('{relay}', 'execute on function', '{inbox_append}'),
               ('{writer}', 'execute on function',
                '{inbox_check,inbox_claim,inbox_claim_recorded,inbox_defer,inbox_draining,inbox_due,'

@@ -81,6 +81,7 @@ const MYSQL: &[MySqlMigration] = &[
     ) },
     MySqlMigration { version: 7, description: "changes", additive: true, sql: concat!(
         include_str!("../mysql/0007_relays.sql"),
+        include_str!("../mysql/0007_rename.sql"),
     ) },
 ];
 
@@ -146,6 +147,7 @@ pub fn mysql_consumers() -> Vec<String> {
         include_str!("../mysql/0006_repair.sql"),
         include_str!("../mysql/0006_report.sql"),
         include_str!("../mysql/0006_turns.sql"),
+        include_str!("../mysql/0007_rename.sql"),
     )))
 }
 

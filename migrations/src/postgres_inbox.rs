@@ -26,6 +26,7 @@ macro_rules! upgrade {
             include_str!("../schema/postgres/16_inbox_queue_fetch.sql"),
             include_str!("../schema/postgres/16_inbox_queue_pick.sql"),
             include_str!("../schema/postgres/16_inbox_record.sql"),
+            include_str!("../schema/postgres/16_inbox_rename.sql"),
             include_str!("../schema/postgres/16_inbox_repair.sql"),
             include_str!("../schema/postgres/16_inbox_requeue.sql"),
             include_str!("../schema/postgres/16_inbox_run_report.sql"),

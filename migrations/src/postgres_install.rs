@@ -58,6 +58,7 @@ const FILES: &[(&str, &str)] = files![
     "16_inbox_queue_fetch.sql",
     "16_inbox_queue_pick.sql",
     "16_inbox_record.sql",
+    "16_inbox_rename.sql",
     "16_inbox_repair.sql",
     "16_inbox_reports.sql",
     "16_inbox_requeue.sql",

@@ -184,6 +184,11 @@ const DECISIONS: &[(&str, &str, Option<&str>)] = &[
         None,
     ),
     (
+        "execute inbox_rename",
+        "select outbox.inbox_rename('c', 'd', true)",
+        None,
+    ),
+    (
         "execute inbox_rerun",
         "select outbox.inbox_rerun('c', repeat('0', 96), '{1}', '{k}', '{p}', '{e}')",
         None,

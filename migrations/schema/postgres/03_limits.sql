@@ -44,7 +44,7 @@ end
 $$;
 
 -- Returns the first problem with this message, or NULL. The enqueue functions call it for every
--- message that has headers or times, or that fails their own quick check.
+-- message that fails their own quick check.
 create function {schema}.message_problem(
     topic text, key text, payload bytea, content_type text, headers jsonb,
     deliver_after timestamptz, expires_at timestamptz

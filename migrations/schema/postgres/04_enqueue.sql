@@ -7,7 +7,9 @@
 -- PostgreSQL initializes every expression again in each transaction, and checks the privilege for
 -- each function and operator in it. That costs more than evaluating them. So the usual message
 -- passes few operators, the rest is in branches that it does not enter, and nothing is delegated to
--- enqueue_bytes or uuid_v7.
+-- enqueue_bytes or uuid_v7. The usual message has no headers but a type and a trace, which are
+-- valid if they equal their own shortened text. No regular expression runs, because its automaton
+-- is built again at each call.
 create function {schema}.enqueue(
     topic text, payload jsonb, key text default null,
     headers jsonb default '{}', deliver_after timestamptz default null,
@@ -20,13 +22,16 @@ declare
     body bytea := convert_to(payload::text, 'UTF8');
     problem text;
 begin
-    headers := nullif(headers, '{}');
     -- Stricter than the limits: message_problem decides about the rest.
-    if (topic collate "C" !~ '[^A-Za-z0-9._-]|^[.]?[.]?$'
+    if (btrim(textsend(topic), 'etaoinsrcpdlmyu_.-bfghjkqvwxz0123456789ETAOINSRCPDLMYUBFGHJKQVWXZ') = ''
+        and topic collate "C" > '..'
         and (key is null or key collate "C" <> '')
         and greatest(octet_length(topic), octet_length(key)) <= 249
         and octet_length(body) <= 1048576
-        and headers is null and deliver_after is null and expires_at is null) is not true
+        and (headers is null or headers <@ jsonb_object('{ce_type,traceparent}', array[
+                 coalesce(left(headers ->> 'ce_type', 249), ''),
+                 coalesce(left(headers ->> 'traceparent', 249), '')]))
+        and deliver_after is null and expires_at is null) is not true
     then
         problem := {schema}.message_problem(topic, key, body, null, headers, deliver_after,
                                             expires_at);
@@ -34,17 +39,19 @@ begin
             perform {schema}.refuse(problem);
         end if;
     end if;
-    id := coalesce(id, encode(set_bit(set_bit(overlay(uuid_send(gen_random_uuid())
-        placing substring(int8send((date_part('epoch', clock_timestamp()) * 1000)::bigint) from 3)
-        from 1 for 6), 52, 1), 53, 1), 'hex')::uuid);
+    if id is null then
+        id := encode(set_bit(set_bit(overlay(uuid_send(gen_random_uuid()) placing
+            substring(int8send((date_part('epoch', clock_timestamp()) * 1000)::bigint) from 3)
+            from 1 for 6), 52, 1), 53, 1), 'hex')::uuid;
+    end if;
     if key is null then
         insert into {schema}.message (id, topic, payload, headers, deliver_after, expires_at)
-        values (id, topic, body, headers, deliver_after, expires_at);
+        values (id, topic, body, nullif(headers, '{}'), deliver_after, expires_at);
         return id;
     end if;
     -- The condition is evaluated before the row, so a strict key is locked before the seq is taken.
     insert into {schema}.message (id, topic, key, payload, headers, deliver_after, expires_at)
-    select id, topic, key, body, headers, deliver_after, expires_at
+    select id, topic, key, body, nullif(headers, '{}'), deliver_after, expires_at
      where (select {schema}.lock_outgoing(topic, key) from {schema}.topic t
              where t.name = enqueue.topic and t.strict) is not false;
     return id;
@@ -63,13 +70,15 @@ as $$
 declare
     problem text;
 begin
-    headers := nullif(headers, '{}');
-    if (topic collate "C" !~ '[^A-Za-z0-9._-]|^[.]?[.]?$'
-        and (key is null or key collate "C" <> '')
-        and (content_type is null or content_type collate "C" <> '')
+    if (btrim(textsend(topic), 'etaoinsrcpdlmyu_.-bfghjkqvwxz0123456789ETAOINSRCPDLMYUBFGHJKQVWXZ') = ''
+        and topic collate "C" > '..'
+        and least(key collate "C", content_type, topic) <> ''
         and greatest(octet_length(topic), octet_length(key), octet_length(content_type)) <= 127
         and octet_length(payload) <= 1048576
-        and headers is null and deliver_after is null and expires_at is null) is not true
+        and (headers is null or headers <@ jsonb_object('{ce_type,traceparent}', array[
+                 coalesce(left(headers ->> 'ce_type', 249), ''),
+                 coalesce(left(headers ->> 'traceparent', 249), '')]))
+        and deliver_after is null and expires_at is null) is not true
     then
         problem := {schema}.message_problem(topic, key, payload, content_type, headers,
                                             deliver_after, expires_at);
@@ -77,21 +86,23 @@ begin
             perform {schema}.refuse(problem);
         end if;
     end if;
-    id := coalesce(id, encode(set_bit(set_bit(overlay(uuid_send(gen_random_uuid())
-        placing substring(int8send((date_part('epoch', clock_timestamp()) * 1000)::bigint) from 3)
-        from 1 for 6), 52, 1), 53, 1), 'hex')::uuid);
+    if id is null then
+        id := encode(set_bit(set_bit(overlay(uuid_send(gen_random_uuid()) placing
+            substring(int8send((date_part('epoch', clock_timestamp()) * 1000)::bigint) from 3)
+            from 1 for 6), 52, 1), 53, 1), 'hex')::uuid;
+    end if;
     if key is null then
         insert into {schema}.message
             (id, topic, payload, content_type, headers, deliver_after, expires_at)
         values
-            (id, topic, payload, nullif(content_type, 'application/json'), headers,
-             deliver_after, expires_at);
+            (id, topic, payload, nullif(content_type, 'application/json'),
+             nullif(headers, '{}'), deliver_after, expires_at);
         return id;
     end if;
     insert into {schema}.message
         (id, topic, key, payload, content_type, headers, deliver_after, expires_at)
-    select id, topic, key, payload, nullif(content_type, 'application/json'), headers,
-           deliver_after, expires_at
+    select id, topic, key, payload, nullif(content_type, 'application/json'),
+           nullif(headers, '{}'), deliver_after, expires_at
      where (select {schema}.lock_outgoing(topic, key) from {schema}.topic t
              where t.name = enqueue_bytes.topic and t.strict) is not false;
     return id;

@@ -21,9 +21,23 @@ language plpgsql stable security definer
 set search_path = pg_catalog, pg_temp
 as $$
 declare
-    problem constant text := {schema}.message_problem(topic, key, payload, content_type, headers,
-                                                      deliver_after, expires_at);
+    problem text;
 begin
+    -- The quick check of enqueue_bytes, which also knows a type and a trace.
+    if btrim(textsend(topic), 'etaoinsrcpdlmyu_.-bfghjkqvwxz0123456789ETAOINSRCPDLMYUBFGHJKQVWXZ') = ''
+       and topic collate "C" > '..'
+       and least(key collate "C", content_type, topic) <> ''
+       and greatest(octet_length(topic), octet_length(key), octet_length(content_type)) <= 127
+       and octet_length(payload) <= 1048576
+       and headers <@ jsonb_object('{ce_type,traceparent}', array[
+               coalesce(left(headers ->> 'ce_type', 249), ''),
+               coalesce(left(headers ->> 'traceparent', 249), '')])
+       and deliver_after is null and expires_at is null
+    then
+        return true;
+    end if;
+    problem := {schema}.message_problem(topic, key, payload, content_type, headers, deliver_after,
+                                        expires_at);
     if problem is not null then
         perform {schema}.refuse(problem);
     end if;

@@ -65,7 +65,7 @@ language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
 as $$
 begin
-    if (action ~ '^(redrive|edit_letters|forget|(retry|discard|pause|resume|rerun)(_consumer)?)$'
+    if (action ~ '^(redrive|edit_letters|forget|(retry|discard|pause|resume|rerun|rename)(_consumer)?)$'
         and letters >= 0) is not true
     then
         perform {schema}.refuse('action must be redrive, edit_letters or forget, or another repair at a consumer, '

@@ -58,7 +58,38 @@ begin
     returning r.sequence into own.sequence;
     return jsonb_build_object(
         'paused', exists (select from {schema}.inbox_pause p where p.consumer = p_consumer),
-        'sequence', own.sequence, 'warnings', jsonb_path_query_array(found_warnings, '$.*'));
+        'sequence', own.sequence, 'warnings', jsonb_path_query_array(found_warnings, '$.*')
+            || case when own.reports = 0 and given.source = 'kafka'
+                    then {schema}.inbox_run_report_new_name(p_consumer, own.started_at, given.patterns, given.report)
+                    else '[]' end);
+end
+$$;
+
+-- Returns an array with a warning if a consumer is new, and starts at the beginning of a topic that
+-- another one has applied here. It may be meant, so it is logged once and not stored.
+create or replace function {schema}.inbox_run_report_new_name(
+    p_consumer text, p_started_at timestamptz, p_patterns text[], p_report text
+) returns jsonb
+language plpgsql volatile
+as $$
+declare
+    other text;
+begin
+    if p_report ~ '"start": ?"now"'
+       or exists (select from {schema}.inbox i where i.consumer = p_consumer and i.accepted_at < p_started_at)
+       or exists (select from {schema}.inbox_pruned p where p.consumer = p_consumer)
+    then
+        return '[]';
+    end if;
+    select r.consumer into other from {schema}.inbox_run r, {schema}.inbox_run_report_parse(r.report) o
+     where r.consumer <> p_consumer and o.patterns && p_patterns
+       and exists (select from {schema}.inbox i where i.consumer = r.consumer)
+     limit 1;
+    return case when other is null then '[]' else jsonb_build_array(format(
+        'consumer "%1$s" is new, and will apply all that Kafka retains of its topics, also what "%2$s" has '
+        'applied. Hint: if you renamed that consumer, stop this process and run `outbox consumer rename %2$s %1$s`',
+        regexp_replace(p_consumer, '[^A-Za-z0-9._-]', '?', 'g'), regexp_replace(other, '[^A-Za-z0-9._-]', '?', 'g')))
+    end;
 end
 $$;
 

@@ -240,6 +240,7 @@ begin
         'inbox_retry_now(text, uuid[])',
         'inbox_discard(text, uuid[])',
         'inbox_set_paused(text, boolean)',
+        'inbox_rename(text, text, boolean)',
         'inbox_rerun(text, text, bigint[], bytea[], bytea[], bytea[])',
         'inbox_erase_traces()']) f;
     perform {schema}.grant_if(r, g)

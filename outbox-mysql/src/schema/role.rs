@@ -90,7 +90,7 @@ const PROCEDURES: &[(Role, &str)] = &[
     (
         Operator,
         "inbox_redrive inbox_release inbox_retry_now inbox_discard inbox_set_paused inbox_rerun \
-         inbox_erase_traces",
+         inbox_erase_traces inbox_rename",
     ),
     (Reader, "captures"),
     (Operator, "note_repair"),

@@ -5900,8 +5900,75 @@ insert ignore into outbox_migrations values (6, 'changes', true,
     utc_timestamp(6))$$
 call outbox_add('outbox_relay', 'config', 'config mediumblob invisible')$$
 call outbox_add('outbox_visit', 'config', 'config mediumblob invisible')$$
+create procedure if not exists outbox_inbox_rename(p_old longblob, p_new longblob, p_dry_run bool)
+begin
+    declare is_running, is_taken bool;
+    declare applied bigint;
+    declare saved varbinary(64);
+    declare exit handler for sqlexception begin call outbox_inbox_abort(saved); resignal; end;
+    call outbox_check_consumer(p_old);
+    call outbox_check_consumer(p_new);
+    if p_old = p_new or p_dry_run is null then
+        call outbox_reject('the names must differ, and dry_run must be true or false');
+    end if;
+    call outbox_inbox_enter(10, saved);
+    select count(*) > 0 into is_running from (
+        select 1 from outbox_inbox_process
+         where consumer in (p_old, p_new) and running and seen_at > utc_timestamp(6) - interval 1 minute
+        union all
+        select 1 from outbox_inbox_run
+         where consumer in (p_old, p_new) and not stopped and silent_at > utc_timestamp(6)) processes;
+    select exists (select 1 from outbox_inbox_deferred where consumer = p_new)
+           or exists (select 1 from outbox_inbox_dead where consumer = p_new) into is_taken;
+    if is_running then
+        call outbox_reject('the consumer is running. Hint: stop its processes. One that was killed counts for a minute');
+    elseif is_taken then
+        call outbox_reject('the new name has queued or dead messages of its own. Hint: apply or discard those first');
+    end if;
+    select count(*) into applied from outbox_inbox where consumer = p_old;
+    if not p_dry_run then
+        delete from outbox_inbox_consumer where consumer = p_new;
+        update outbox_inbox_consumer set consumer = p_new where consumer = p_old;
+        delete from outbox_inbox_dead where consumer = p_new;
+        update outbox_inbox_dead set consumer = p_new where consumer = p_old;
+        delete from outbox_inbox_deferred where consumer = p_new;
+        update outbox_inbox_deferred set consumer = p_new where consumer = p_old;
+        delete from outbox_inbox_failure where consumer = p_new;
+        update outbox_inbox_failure set consumer = p_new where consumer = p_old;
+        delete from outbox_inbox_fence where consumer = p_new;
+        update outbox_inbox_fence set consumer = p_new where consumer = p_old;
+        delete from outbox_inbox_lane where consumer = p_new;
+        update outbox_inbox_lane set consumer = p_new where consumer = p_old;
+        delete from outbox_inbox_pause where consumer = p_new;
+        update outbox_inbox_pause set consumer = p_new where consumer = p_old;
+        delete from outbox_inbox_process where consumer = p_new;
+        update outbox_inbox_process set consumer = p_new where consumer = p_old;
+        delete from outbox_inbox_queue where consumer = p_new;
+        update outbox_inbox_queue set consumer = p_new where consumer = p_old;
+        delete from outbox_inbox_run where consumer = p_new;
+        update outbox_inbox_run set consumer = p_new where consumer = p_old;
+        delete from outbox_inbox_started where consumer = p_new;
+        update outbox_inbox_started set consumer = p_new where consumer = p_old;
+        delete from outbox_inbox_suspect where consumer = p_new;
+        update outbox_inbox_suspect set consumer = p_new where consumer = p_old;
+        delete from outbox_inbox_topic where consumer = p_new;
+        update outbox_inbox_topic set consumer = p_new where consumer = p_old;
+        -- These keep the new name's row where both have one.
+        update ignore outbox_inbox set consumer = p_new where consumer = p_old;
+        delete from outbox_inbox where consumer = p_old;
+        update ignore outbox_inbox_final set consumer = p_new where consumer = p_old;
+        delete from outbox_inbox_final where consumer = p_old;
+        update ignore outbox_inbox_pruned set consumer = p_new where consumer = p_old;
+        update outbox_inbox_pruned n join outbox_inbox_pruned o on o.consumer = p_old
+           set n.up_to = greatest(n.up_to, o.up_to) where n.consumer = p_new;
+        delete from outbox_inbox_pruned where consumer = p_old;
+    end if;
+    commit and no chain no release;
+    call outbox_inbox_leave(saved);
+    select applied;
+end$$
 insert ignore into outbox_migrations values (7, 'changes', true,
-    '617509dc70ff0ef78002ec4ff727d2bc58b36f7f9c6a9274f8288efe6babc98e05a43cc68878a73ffcec30cdf0aa9150',
+    'c56a5153467822f11e6065492a9ee5a6a4b8bf1a78c4c89ba5ea505299e4e997048a05cd70945901375f20581e6dd2dd',
     utc_timestamp(6))$$
 commit$$
 set character_set_client = @outbox_client, character_set_results = @outbox_results,

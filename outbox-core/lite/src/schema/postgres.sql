@@ -202,7 +202,7 @@ begin
            '28:757d907ed052748ed1638f78f0ffa6e2f4c5eb462317026a926a3ddd651a71e4acdbd3b52d667fcf10f5fc9e7a0043ed',
            '29:91b6d49250da17e98b1b4b291bec02661d28c18165eb0fe064ad87648369a22cd20212d46d321a4380785c583e692218',
            '30:65035a327b9c0f1ea8f6626e4eb5ac75e32401e899423a2f83162cc06eb99c6e619c26440d56d51942d48ce0c121bb65',
-           '31:4e4254d520e10babc0f8859b2ecadd274280e7be15ec476cd493f96865fb305978833eb94c6b8ea376ec2db12f1da752',
+           '31:3b33a1fa001acd0fce6f2dec2deda2ba08d4f3f545276b99c248846f093760d8b1c469a8d2eced57248cb1a3b16501c5',
            '2:304b7fd947b8691b0b26c401efc64c312682f9e9410c874c4d8a6dedb78283b481302cf34bc0d5ef9569378bdd725b6c',
            '3:afe80b9c577ca0945de79d79eaf53ca65dc11fce6de9b2325b75c8d2b5e6784400cc19d314ae6763e927ff79fb8a5064',
            '4:83953d7fbe5d9635f74d9e35f033b57458e72bb18ffc2074a234be483219b6ebb94b375363fa1885296e70111ff67571',
@@ -573,7 +573,7 @@ end
 $$;
 
 -- Returns the first problem with this message, or NULL. The enqueue functions call it for every
--- message that has headers or times, or that fails their own quick check.
+-- message that fails their own quick check.
 create function "outbox".message_problem(
     topic text, key text, payload bytea, content_type text, headers jsonb,
     deliver_after timestamptz, expires_at timestamptz
@@ -711,7 +711,9 @@ $$;
 -- PostgreSQL initializes every expression again in each transaction, and checks the privilege for
 -- each function and operator in it. That costs more than evaluating them. So the usual message
 -- passes few operators, the rest is in branches that it does not enter, and nothing is delegated to
--- enqueue_bytes or uuid_v7.
+-- enqueue_bytes or uuid_v7. The usual message has no headers but a type and a trace, which are
+-- valid if they equal their own shortened text. No regular expression runs, because its automaton
+-- is built again at each call.
 create function "outbox".enqueue(
     topic text, payload jsonb, key text default null,
     headers jsonb default '{}', deliver_after timestamptz default null,
@@ -724,13 +726,16 @@ declare
     body bytea := convert_to(payload::text, 'UTF8');
     problem text;
 begin
-    headers := nullif(headers, '{}');
     -- Stricter than the limits: message_problem decides about the rest.
-    if (topic collate "C" !~ '[^A-Za-z0-9._-]|^[.]?[.]?$'
+    if (btrim(textsend(topic), 'etaoinsrcpdlmyu_.-bfghjkqvwxz0123456789ETAOINSRCPDLMYUBFGHJKQVWXZ') = ''
+        and topic collate "C" > '..'
         and (key is null or key collate "C" <> '')
         and greatest(octet_length(topic), octet_length(key)) <= 249
         and octet_length(body) <= 1048576
-        and headers is null and deliver_after is null and expires_at is null) is not true
+        and (headers is null or headers <@ jsonb_object('{ce_type,traceparent}', array[
+                 coalesce(left(headers ->> 'ce_type', 249), ''),
+                 coalesce(left(headers ->> 'traceparent', 249), '')]))
+        and deliver_after is null and expires_at is null) is not true
     then
         problem := "outbox".message_problem(topic, key, body, null, headers, deliver_after,
                                             expires_at);
@@ -738,17 +743,19 @@ begin
             perform "outbox".refuse(problem);
         end if;
     end if;
-    id := coalesce(id, encode(set_bit(set_bit(overlay(uuid_send(gen_random_uuid())
-        placing substring(int8send((date_part('epoch', clock_timestamp()) * 1000)::bigint) from 3)
-        from 1 for 6), 52, 1), 53, 1), 'hex')::uuid);
+    if id is null then
+        id := encode(set_bit(set_bit(overlay(uuid_send(gen_random_uuid()) placing
+            substring(int8send((date_part('epoch', clock_timestamp()) * 1000)::bigint) from 3)
+            from 1 for 6), 52, 1), 53, 1), 'hex')::uuid;
+    end if;
     if key is null then
         insert into "outbox".message (id, topic, payload, headers, deliver_after, expires_at)
-        values (id, topic, body, headers, deliver_after, expires_at);
+        values (id, topic, body, nullif(headers, '{}'), deliver_after, expires_at);
         return id;
     end if;
     -- The condition is evaluated before the row, so a strict key is locked before the seq is taken.
     insert into "outbox".message (id, topic, key, payload, headers, deliver_after, expires_at)
-    select id, topic, key, body, headers, deliver_after, expires_at
+    select id, topic, key, body, nullif(headers, '{}'), deliver_after, expires_at
      where (select "outbox".lock_outgoing(topic, key) from "outbox".topic t
              where t.name = enqueue.topic and t.strict) is not false;
     return id;
@@ -767,13 +774,15 @@ as $$
 declare
     problem text;
 begin
-    headers := nullif(headers, '{}');
-    if (topic collate "C" !~ '[^A-Za-z0-9._-]|^[.]?[.]?$'
-        and (key is null or key collate "C" <> '')
-        and (content_type is null or content_type collate "C" <> '')
+    if (btrim(textsend(topic), 'etaoinsrcpdlmyu_.-bfghjkqvwxz0123456789ETAOINSRCPDLMYUBFGHJKQVWXZ') = ''
+        and topic collate "C" > '..'
+        and least(key collate "C", content_type, topic) <> ''
         and greatest(octet_length(topic), octet_length(key), octet_length(content_type)) <= 127
         and octet_length(payload) <= 1048576
-        and headers is null and deliver_after is null and expires_at is null) is not true
+        and (headers is null or headers <@ jsonb_object('{ce_type,traceparent}', array[
+                 coalesce(left(headers ->> 'ce_type', 249), ''),
+                 coalesce(left(headers ->> 'traceparent', 249), '')]))
+        and deliver_after is null and expires_at is null) is not true
     then
         problem := "outbox".message_problem(topic, key, payload, content_type, headers,
                                             deliver_after, expires_at);
@@ -781,21 +790,23 @@ begin
             perform "outbox".refuse(problem);
         end if;
     end if;
-    id := coalesce(id, encode(set_bit(set_bit(overlay(uuid_send(gen_random_uuid())
-        placing substring(int8send((date_part('epoch', clock_timestamp()) * 1000)::bigint) from 3)
-        from 1 for 6), 52, 1), 53, 1), 'hex')::uuid);
+    if id is null then
+        id := encode(set_bit(set_bit(overlay(uuid_send(gen_random_uuid()) placing
+            substring(int8send((date_part('epoch', clock_timestamp()) * 1000)::bigint) from 3)
+            from 1 for 6), 52, 1), 53, 1), 'hex')::uuid;
+    end if;
     if key is null then
         insert into "outbox".message
             (id, topic, payload, content_type, headers, deliver_after, expires_at)
         values
-            (id, topic, payload, nullif(content_type, 'application/json'), headers,
-             deliver_after, expires_at);
+            (id, topic, payload, nullif(content_type, 'application/json'),
+             nullif(headers, '{}'), deliver_after, expires_at);
         return id;
     end if;
     insert into "outbox".message
         (id, topic, key, payload, content_type, headers, deliver_after, expires_at)
-    select id, topic, key, payload, nullif(content_type, 'application/json'), headers,
-           deliver_after, expires_at
+    select id, topic, key, payload, nullif(content_type, 'application/json'),
+           nullif(headers, '{}'), deliver_after, expires_at
      where (select "outbox".lock_outgoing(topic, key) from "outbox".topic t
              where t.name = enqueue_bytes.topic and t.strict) is not false;
     return id;
@@ -982,9 +993,23 @@ language plpgsql stable security definer
 set search_path = pg_catalog, pg_temp
 as $$
 declare
-    problem constant text := "outbox".message_problem(topic, key, payload, content_type, headers,
-                                                      deliver_after, expires_at);
+    problem text;
 begin
+    -- The quick check of enqueue_bytes, which also knows a type and a trace.
+    if btrim(textsend(topic), 'etaoinsrcpdlmyu_.-bfghjkqvwxz0123456789ETAOINSRCPDLMYUBFGHJKQVWXZ') = ''
+       and topic collate "C" > '..'
+       and least(key collate "C", content_type, topic) <> ''
+       and greatest(octet_length(topic), octet_length(key), octet_length(content_type)) <= 127
+       and octet_length(payload) <= 1048576
+       and headers <@ jsonb_object('{ce_type,traceparent}', array[
+               coalesce(left(headers ->> 'ce_type', 249), ''),
+               coalesce(left(headers ->> 'traceparent', 249), '')])
+       and deliver_after is null and expires_at is null
+    then
+        return true;
+    end if;
+    problem := "outbox".message_problem(topic, key, payload, content_type, headers, deliver_after,
+                                        expires_at);
     if problem is not null then
         perform "outbox".refuse(problem);
     end if;
@@ -3566,7 +3591,7 @@ language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
 as $$
 begin
-    if (action ~ '^(redrive|edit_letters|forget|(retry|discard|pause|resume|rerun)(_consumer)?)$'
+    if (action ~ '^(redrive|edit_letters|forget|(retry|discard|pause|resume|rerun|rename)(_consumer)?)$'
         and letters >= 0) is not true
     then
         perform "outbox".refuse('action must be redrive, edit_letters or forget, or another repair at a consumer, '
@@ -7792,6 +7817,77 @@ begin
 end
 $$;
 
+-- File: 16_inbox_rename.sql
+
+-- Renames a consumer (docs/guides/handlers.md). An inbox may have no audit log beside it, so the
+-- caller notes that with audit_letters.
+
+-- Gives all that the inbox knows of a consumer to another name, and returns the number of applied
+-- ids. What the new name has applied stays. With p_dry_run it only checks and counts.
+create or replace function "outbox".inbox_rename(p_old text, p_new text, p_dry_run boolean) returns bigint
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set lock_timeout = '10s'
+as $$
+declare
+    names constant text[] := array[p_old, p_new];
+    running text;
+    applied bigint;
+    moved text;
+begin
+    if (octet_length(p_old) between 1 and 63 and octet_length(p_new) between 1 and 63
+        and p_old <> p_new and p_dry_run is not null) is not true
+    then
+        raise exception using errcode = '22023', message = 'the names must differ, and have 1 to 63 bytes';
+    end if;
+    select min(x.consumer) into running from (
+        select p.consumer from "outbox".inbox_process p
+         where p.consumer = any (names) and p.running and p.seen_at > now() - interval '1 minute'
+        union all
+        select r.consumer from "outbox".inbox_run r
+         where r.consumer = any (names) and not r.stopped and r.silent_at > now()) x;
+    if running is not null then
+        raise exception using errcode = '22023', message = format(
+            'consumer %s is running. Hint: stop its processes. One that was killed counts for a minute',
+            to_json(running));
+    elsif exists (select from "outbox".inbox_deferred d where d.consumer = p_new)
+          or exists (select from "outbox".inbox_dead d where d.consumer = p_new)
+    then
+        raise exception using errcode = '22023', message = format(
+            'consumer %s has queued or dead messages of its own. Hint: apply or discard those first',
+            to_json(p_new));
+    end if;
+    select count(*) into applied from "outbox".inbox i where i.consumer = p_old;
+    if p_dry_run then
+        return applied;
+    end if;
+    foreach moved in array '{inbox_consumer,inbox_dead,inbox_deferred,inbox_expiry,inbox_failure,inbox_fence,'
+        'inbox_lane,inbox_lease,inbox_pause,inbox_process,inbox_run,inbox_started,inbox_suspect,inbox_topic}'::text[]
+    loop
+        execute format('delete from %I.%I where consumer = $1', 'outbox', moved) using p_new;
+        execute format('update %I.%I set consumer = $1 where consumer = $2', 'outbox', moved)
+          using p_new, p_old;
+    end loop;
+    insert into "outbox".inbox_final
+    select p_new, f.message_id, f.copy from "outbox".inbox_final f where f.consumer = p_old on conflict do nothing;
+    insert into "outbox".inbox
+    select p_new, i.message_id, i.accepted_at from "outbox".inbox i where i.consumer = p_old on conflict do nothing;
+    insert into "outbox".inbox_pruned as own
+    select p_new, p.up_to from "outbox".inbox_pruned p where p.consumer = p_old
+        on conflict on constraint inbox_pruned_pkey do update set up_to = greatest(own.up_to, excluded.up_to);
+    delete from "outbox".inbox_final f where f.consumer = p_old;
+    delete from "outbox".inbox i where i.consumer = p_old;
+    -- Last, because the inbox's trigger takes every delete for pruning.
+    delete from "outbox".inbox_pruned p where p.consumer = p_old;
+    -- The old name stays restricted too.
+    if to_regclass('"outbox"._migrations') is not null then
+        insert into "outbox".consumer select p_new, c.role from "outbox".consumer c where c.name = p_old
+            on conflict do nothing;
+    end if;
+    return applied;
+end
+$$;
+
 -- File: 16_inbox_repair.sql
 
 -- An operator's repairs at a consumer (docs/reference/sql.md). 16_inbox_lanes.sql explains the
@@ -8463,7 +8559,38 @@ begin
     returning r.sequence into own.sequence;
     return jsonb_build_object(
         'paused', exists (select from "outbox".inbox_pause p where p.consumer = p_consumer),
-        'sequence', own.sequence, 'warnings', jsonb_path_query_array(found_warnings, '$.*'));
+        'sequence', own.sequence, 'warnings', jsonb_path_query_array(found_warnings, '$.*')
+            || case when own.reports = 0 and given.source = 'kafka'
+                    then "outbox".inbox_run_report_new_name(p_consumer, own.started_at, given.patterns, given.report)
+                    else '[]' end);
+end
+$$;
+
+-- Returns an array with a warning if a consumer is new, and starts at the beginning of a topic that
+-- another one has applied here. It may be meant, so it is logged once and not stored.
+create or replace function "outbox".inbox_run_report_new_name(
+    p_consumer text, p_started_at timestamptz, p_patterns text[], p_report text
+) returns jsonb
+language plpgsql volatile
+as $$
+declare
+    other text;
+begin
+    if p_report ~ '"start": ?"now"'
+       or exists (select from "outbox".inbox i where i.consumer = p_consumer and i.accepted_at < p_started_at)
+       or exists (select from "outbox".inbox_pruned p where p.consumer = p_consumer)
+    then
+        return '[]';
+    end if;
+    select r.consumer into other from "outbox".inbox_run r, "outbox".inbox_run_report_parse(r.report) o
+     where r.consumer <> p_consumer and o.patterns && p_patterns
+       and exists (select from "outbox".inbox i where i.consumer = r.consumer)
+     limit 1;
+    return case when other is null then '[]' else jsonb_build_array(format(
+        'consumer "%1$s" is new, and will apply all that Kafka retains of its topics, also what "%2$s" has '
+        'applied. Hint: if you renamed that consumer, stop this process and run `outbox consumer rename %2$s %1$s`',
+        regexp_replace(p_consumer, '[^A-Za-z0-9._-]', '?', 'g'), regexp_replace(other, '[^A-Za-z0-9._-]', '?', 'g')))
+    end;
 end
 $$;
 
@@ -9607,6 +9734,7 @@ begin
         'inbox_retry_now(text, uuid[])',
         'inbox_discard(text, uuid[])',
         'inbox_set_paused(text, boolean)',
+        'inbox_rename(text, text, boolean)',
         'inbox_rerun(text, text, bigint[], bytea[], bytea[], bytea[])',
         'inbox_erase_traces()']) f;
     perform "outbox".grant_if(r, g)
@@ -9716,7 +9844,7 @@ insert into "outbox"._additive_migrations (version, description, success, checks
 values (30, 'changes', true, decode('65035a327b9c0f1ea8f6626e4eb5ac75e32401e899423a2f83162cc06eb99c6e619c26440d56d51942d48ce0c121bb65', 'hex'), 0);
 
 insert into "outbox"._additive_migrations (version, description, success, checksum, execution_time)
-values (31, 'changes', true, decode('4e4254d520e10babc0f8859b2ecadd274280e7be15ec476cd493f96865fb305978833eb94c6b8ea376ec2db12f1da752', 'hex'), 0);
+values (31, 'changes', true, decode('3b33a1fa001acd0fce6f2dec2deda2ba08d4f3f545276b99c248846f093760d8b1c469a8d2eced57248cb1a3b16501c5', 'hex'), 0);
 $outbox_step$),
 (1, $outbox_step$
 -- The outbox is a log; destinations are cursors over it; exceptions are rows.
@@ -24577,6 +24705,136 @@ alter table "outbox".relay add column config text;
 alter table "outbox".visitor add column config text;
 -- Generated by `cargo xtask schema` from migrations/schema/postgres.
 
+create or replace function "outbox".enqueue(
+    topic text, payload jsonb, key text default null,
+    headers jsonb default '{}', deliver_after timestamptz default null,
+    expires_at timestamptz default null, id uuid default null
+) returns uuid
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    body bytea := convert_to(payload::text, 'UTF8');
+    problem text;
+begin
+    -- Stricter than the limits: message_problem decides about the rest.
+    if (btrim(textsend(topic), 'etaoinsrcpdlmyu_.-bfghjkqvwxz0123456789ETAOINSRCPDLMYUBFGHJKQVWXZ') = ''
+        and topic collate "C" > '..'
+        and (key is null or key collate "C" <> '')
+        and greatest(octet_length(topic), octet_length(key)) <= 249
+        and octet_length(body) <= 1048576
+        and (headers is null or headers <@ jsonb_object('{ce_type,traceparent}', array[
+                 coalesce(left(headers ->> 'ce_type', 249), ''),
+                 coalesce(left(headers ->> 'traceparent', 249), '')]))
+        and deliver_after is null and expires_at is null) is not true
+    then
+        problem := "outbox".message_problem(topic, key, body, null, headers, deliver_after,
+                                            expires_at);
+        if problem is not null then
+            perform "outbox".refuse(problem);
+        end if;
+    end if;
+    if id is null then
+        id := encode(set_bit(set_bit(overlay(uuid_send(gen_random_uuid()) placing
+            substring(int8send((date_part('epoch', clock_timestamp()) * 1000)::bigint) from 3)
+            from 1 for 6), 52, 1), 53, 1), 'hex')::uuid;
+    end if;
+    if key is null then
+        insert into "outbox".message (id, topic, payload, headers, deliver_after, expires_at)
+        values (id, topic, body, nullif(headers, '{}'), deliver_after, expires_at);
+        return id;
+    end if;
+    -- The condition is evaluated before the row, so a strict key is locked before the seq is taken.
+    insert into "outbox".message (id, topic, key, payload, headers, deliver_after, expires_at)
+    select id, topic, key, body, nullif(headers, '{}'), deliver_after, expires_at
+     where (select "outbox".lock_outgoing(topic, key) from "outbox".topic t
+             where t.name = enqueue.topic and t.strict) is not false;
+    return id;
+end
+$$;
+
+create or replace function "outbox".enqueue_bytes(
+    topic text, payload bytea, content_type text, key text default null,
+    headers jsonb default '{}', deliver_after timestamptz default null,
+    expires_at timestamptz default null, id uuid default null
+) returns uuid
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    problem text;
+begin
+    if (btrim(textsend(topic), 'etaoinsrcpdlmyu_.-bfghjkqvwxz0123456789ETAOINSRCPDLMYUBFGHJKQVWXZ') = ''
+        and topic collate "C" > '..'
+        and least(key collate "C", content_type, topic) <> ''
+        and greatest(octet_length(topic), octet_length(key), octet_length(content_type)) <= 127
+        and octet_length(payload) <= 1048576
+        and (headers is null or headers <@ jsonb_object('{ce_type,traceparent}', array[
+                 coalesce(left(headers ->> 'ce_type', 249), ''),
+                 coalesce(left(headers ->> 'traceparent', 249), '')]))
+        and deliver_after is null and expires_at is null) is not true
+    then
+        problem := "outbox".message_problem(topic, key, payload, content_type, headers,
+                                            deliver_after, expires_at);
+        if problem is not null then
+            perform "outbox".refuse(problem);
+        end if;
+    end if;
+    if id is null then
+        id := encode(set_bit(set_bit(overlay(uuid_send(gen_random_uuid()) placing
+            substring(int8send((date_part('epoch', clock_timestamp()) * 1000)::bigint) from 3)
+            from 1 for 6), 52, 1), 53, 1), 'hex')::uuid;
+    end if;
+    if key is null then
+        insert into "outbox".message
+            (id, topic, payload, content_type, headers, deliver_after, expires_at)
+        values
+            (id, topic, payload, nullif(content_type, 'application/json'),
+             nullif(headers, '{}'), deliver_after, expires_at);
+        return id;
+    end if;
+    insert into "outbox".message
+        (id, topic, key, payload, content_type, headers, deliver_after, expires_at)
+    select id, topic, key, payload, nullif(content_type, 'application/json'),
+           nullif(headers, '{}'), deliver_after, expires_at
+     where (select "outbox".lock_outgoing(topic, key) from "outbox".topic t
+             where t.name = enqueue_bytes.topic and t.strict) is not false;
+    return id;
+end
+$$;
+
+create or replace function "outbox".check_outgoing(
+    topic text, key text, payload bytea, content_type text, headers jsonb,
+    deliver_after timestamptz, expires_at timestamptz
+) returns boolean
+language plpgsql stable security definer
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    problem text;
+begin
+    -- The quick check of enqueue_bytes, which also knows a type and a trace.
+    if btrim(textsend(topic), 'etaoinsrcpdlmyu_.-bfghjkqvwxz0123456789ETAOINSRCPDLMYUBFGHJKQVWXZ') = ''
+       and topic collate "C" > '..'
+       and least(key collate "C", content_type, topic) <> ''
+       and greatest(octet_length(topic), octet_length(key), octet_length(content_type)) <= 127
+       and octet_length(payload) <= 1048576
+       and headers <@ jsonb_object('{ce_type,traceparent}', array[
+               coalesce(left(headers ->> 'ce_type', 249), ''),
+               coalesce(left(headers ->> 'traceparent', 249), '')])
+       and deliver_after is null and expires_at is null
+    then
+        return true;
+    end if;
+    problem := "outbox".message_problem(topic, key, payload, content_type, headers, deliver_after,
+                                        expires_at);
+    if problem is not null then
+        perform "outbox".refuse(problem);
+    end if;
+    return true;
+end
+$$;
+
 create or replace function "outbox".relay_configs()
 returns table (instance text, config text, beat_at timestamptz, lease_ttl text)
 language plpgsql volatile
@@ -24694,6 +24952,167 @@ end
 $$;
 revoke all on function "outbox".catch_up(wanted text, topics text, first_seq bigint) from public;
 
+create or replace function "outbox".audit_letters(action text, consumer text, letters bigint) returns void
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    if (action ~ '^(redrive|edit_letters|forget|(retry|discard|pause|resume|rerun|rename)(_consumer)?)$'
+        and letters >= 0) is not true
+    then
+        perform "outbox".refuse('action must be redrive, edit_letters or forget, or another repair at a consumer, '
+                                'and letters must not be negative');
+    end if;
+    perform "outbox".note_decision(action, left(consumer, 256), letters);
+end
+$$;
+
+create or replace function "outbox".inbox_rename(p_old text, p_new text, p_dry_run boolean) returns bigint
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set lock_timeout = '10s'
+as $$
+declare
+    names constant text[] := array[p_old, p_new];
+    running text;
+    applied bigint;
+    moved text;
+begin
+    if (octet_length(p_old) between 1 and 63 and octet_length(p_new) between 1 and 63
+        and p_old <> p_new and p_dry_run is not null) is not true
+    then
+        raise exception using errcode = '22023', message = 'the names must differ, and have 1 to 63 bytes';
+    end if;
+    select min(x.consumer) into running from (
+        select p.consumer from "outbox".inbox_process p
+         where p.consumer = any (names) and p.running and p.seen_at > now() - interval '1 minute'
+        union all
+        select r.consumer from "outbox".inbox_run r
+         where r.consumer = any (names) and not r.stopped and r.silent_at > now()) x;
+    if running is not null then
+        raise exception using errcode = '22023', message = format(
+            'consumer %s is running. Hint: stop its processes. One that was killed counts for a minute',
+            to_json(running));
+    elsif exists (select from "outbox".inbox_deferred d where d.consumer = p_new)
+          or exists (select from "outbox".inbox_dead d where d.consumer = p_new)
+    then
+        raise exception using errcode = '22023', message = format(
+            'consumer %s has queued or dead messages of its own. Hint: apply or discard those first',
+            to_json(p_new));
+    end if;
+    select count(*) into applied from "outbox".inbox i where i.consumer = p_old;
+    if p_dry_run then
+        return applied;
+    end if;
+    foreach moved in array '{inbox_consumer,inbox_dead,inbox_deferred,inbox_expiry,inbox_failure,inbox_fence,'
+        'inbox_lane,inbox_lease,inbox_pause,inbox_process,inbox_run,inbox_started,inbox_suspect,inbox_topic}'::text[]
+    loop
+        execute format('delete from %I.%I where consumer = $1', 'outbox', moved) using p_new;
+        execute format('update %I.%I set consumer = $1 where consumer = $2', 'outbox', moved)
+          using p_new, p_old;
+    end loop;
+    insert into "outbox".inbox_final
+    select p_new, f.message_id, f.copy from "outbox".inbox_final f where f.consumer = p_old on conflict do nothing;
+    insert into "outbox".inbox
+    select p_new, i.message_id, i.accepted_at from "outbox".inbox i where i.consumer = p_old on conflict do nothing;
+    insert into "outbox".inbox_pruned as own
+    select p_new, p.up_to from "outbox".inbox_pruned p where p.consumer = p_old
+        on conflict on constraint inbox_pruned_pkey do update set up_to = greatest(own.up_to, excluded.up_to);
+    delete from "outbox".inbox_final f where f.consumer = p_old;
+    delete from "outbox".inbox i where i.consumer = p_old;
+    -- Last, because the inbox's trigger takes every delete for pruning.
+    delete from "outbox".inbox_pruned p where p.consumer = p_old;
+    -- The old name stays restricted too.
+    if to_regclass('"outbox"._migrations') is not null then
+        insert into "outbox".consumer select p_new, c.role from "outbox".consumer c where c.name = p_old
+            on conflict do nothing;
+    end if;
+    return applied;
+end
+$$;
+revoke all on function "outbox".inbox_rename(p_old text, p_new text, p_dry_run boolean) from public;
+
+create or replace function "outbox".inbox_run_report(p_consumer text, p_run uuid, p_report text) returns text
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+set plan_cache_mode = force_generic_plan
+as $$
+declare
+    moment constant timestamptz := clock_timestamp();
+    -- A sequence is the time of its report.
+    millis constant bigint := extract(epoch from moment) * 1000;
+    given constant record := "outbox".inbox_run_report_parse(p_report);
+    own "outbox".inbox_run;
+    found_warnings jsonb;
+begin
+    perform "outbox".inbox_authorize(p_consumer);
+    -- Otherwise a crash of the server would look like a restore.
+    if current_setting('synchronous_commit') = 'off' then
+        perform set_config('synchronous_commit', 'local', true);
+    end if;
+    select r.* into own from "outbox".inbox_run r where r.consumer = p_consumer and r.run = p_run for update;
+    if not found then
+        raise exception using errcode = '22023', message = 'unknown run',
+            hint = 'call inbox_run_heartbeat first';
+    end if;
+    -- The row of a run that was silent for an hour may just have been pruned.
+    if given.sequence > coalesce(own.sequence, millis - 3600000) then
+        own.rewound_at := moment;
+    end if;
+    found_warnings := "outbox".inbox_run_report_warnings(
+        p_consumer, given.source,
+        case when given.source = 'inbox'
+             then "outbox".inbox_run_report_is_unfed(p_consumer, own.reports, own.started_at) end,
+        "outbox".inbox_run_report_topics(p_consumer, given.source, given.patterns, given.handled),
+        own.rewound_at > moment - interval '1 hour');
+    update "outbox".inbox_run r
+       set report = given.report, source = given.source, warnings = found_warnings::text,
+           reports = r.reports + 1, sequence = greatest(r.sequence + 1, millis), rewound_at = own.rewound_at,
+           applied = given.applied,
+           applied_per_second = (given.applied - r.applied) * 1000 / greatest(millis - r.sequence, 1),
+           swept_to = "outbox".inbox_sweep_traces(p_consumer, r.swept_to)
+     where r.consumer = p_consumer and r.run = p_run
+    returning r.sequence into own.sequence;
+    return jsonb_build_object(
+        'paused', exists (select from "outbox".inbox_pause p where p.consumer = p_consumer),
+        'sequence', own.sequence, 'warnings', jsonb_path_query_array(found_warnings, '$.*')
+            || case when own.reports = 0 and given.source = 'kafka'
+                    then "outbox".inbox_run_report_new_name(p_consumer, own.started_at, given.patterns, given.report)
+                    else '[]' end);
+end
+$$;
+
+create or replace function "outbox".inbox_run_report_new_name(
+    p_consumer text, p_started_at timestamptz, p_patterns text[], p_report text
+) returns jsonb
+language plpgsql volatile
+as $$
+declare
+    other text;
+begin
+    if p_report ~ '"start": ?"now"'
+       or exists (select from "outbox".inbox i where i.consumer = p_consumer and i.accepted_at < p_started_at)
+       or exists (select from "outbox".inbox_pruned p where p.consumer = p_consumer)
+    then
+        return '[]';
+    end if;
+    select r.consumer into other from "outbox".inbox_run r, "outbox".inbox_run_report_parse(r.report) o
+     where r.consumer <> p_consumer and o.patterns && p_patterns
+       and exists (select from "outbox".inbox i where i.consumer = r.consumer)
+     limit 1;
+    return case when other is null then '[]' else jsonb_build_array(format(
+        'consumer "%1$s" is new, and will apply all that Kafka retains of its topics, also what "%2$s" has '
+        'applied. Hint: if you renamed that consumer, stop this process and run `outbox consumer rename %2$s %1$s`',
+        regexp_replace(p_consumer, '[^A-Za-z0-9._-]', '?', 'g'), regexp_replace(other, '[^A-Za-z0-9._-]', '?', 'g')))
+    end;
+end
+$$;
+revoke all on function "outbox".inbox_run_report_new_name(p_consumer text, p_started_at timestamptz, p_patterns text[], p_report text) from public;
+
 create or replace function "outbox".schema_version() returns bigint
 language sql immutable
 set search_path = pg_catalog, pg_temp
@@ -24703,6 +25122,14 @@ $$;
 
 do $$
 begin
+    perform "outbox".grant_if('outbox_operator', 'execute on function "outbox".' || f)
+       from unnest(array[
+        'inbox_retry_now(text, uuid[])',
+        'inbox_discard(text, uuid[])',
+        'inbox_set_paused(text, boolean)',
+        'inbox_rename(text, text, boolean)',
+        'inbox_rerun(text, text, bigint[], bytea[], bytea[], bytea[])',
+        'inbox_erase_traces()']) f;
     perform "outbox".grant_if(r, g)
        from unnest(array['outbox_operator', 'outbox_reader', 'outbox_relay']) r, unnest(array[
         'select on "outbox".removed',
@@ -24717,7 +25144,7 @@ end
 $$;
 
 insert into "outbox"._additive_migrations (version, description, success, checksum, execution_time)
-values (31, 'changes', true, decode('4e4254d520e10babc0f8859b2ecadd274280e7be15ec476cd493f96865fb305978833eb94c6b8ea376ec2db12f1da752', 'hex'), 0);
+values (31, 'changes', true, decode('3b33a1fa001acd0fce6f2dec2deda2ba08d4f3f545276b99c248846f093760d8b1c469a8d2eced57248cb1a3b16501c5', 'hex'), 0);
 $outbox_step$)
     ) s(version, statements)
      where case installed when 0 then s.version = 0 else s.version > installed end order by s.version
