@@ -170,6 +170,10 @@ impl Database {
         )
     }
 
+    pub async fn execute(&mut self, statement: &str) -> Result<()> {
+        execute(&mut self.connection, statement).await
+    }
+
     /// Runs one transaction of the clients.
     pub async fn write_one(&mut self) -> Result<()> {
         let script = self.script().replace(":i::", "1::").replace(":i,", "1,");

@@ -23,8 +23,8 @@ pub const TURN: Duration = Duration::from_millis(400);
 /// Turns of each side for each of `--runs`.
 pub const TURNS_PER_RUN: u64 = 15;
 
-/// Each side's name and table. With a pgbench protocol, the client binds the message as an
-/// application does. Without one, SQL builds it.
+/// Each side's name and table. With a pgbench protocol, the client binds a typed and traced
+/// event as an application does. Without one, SQL builds a message without headers.
 const SIDES: [(&str, Side, Option<&str>); 6] = [
     ("outbox", Side::Outbox, None),
     ("debezium", Side::Debezium, None),
@@ -44,13 +44,20 @@ const RATIOS: [Ratio; 3] = [
     ),
 ];
 
-/// Prints the Python package's statement for a message with a key. Its parameters are the topic,
-/// the payload, the content type and the key.
+/// Prints the Python package's statement for a typed event with a key. Its parameters are the topic,
+/// the payload, the content type, the key and the headers.
 const PRINT_STATEMENT: &str = "from commitsend import Message, _message, _sql
-rows = _message.to_rows([Message('orders', {}, key='k')])
+rows = _message.to_rows([Message('orders', {}, key='k', type='t')])
 print(_sql.enqueue(rows, 'outbox', False).named())";
 
-const INSERT: &str = "insert into outboxevent values (gen_random_uuid(), :p1, :p4, 'placed', :p2)";
+const INSERT: &str =
+    "insert into outboxevent values (gen_random_uuid(), :p1, :p4, :type, :p2, :trace)";
+
+/// Where Debezium's event router reads a trace from.
+const ADD_TRACE: &str = "alter table outboxevent add tracingspancontext varchar(256)";
+
+const TYPE: &str = "order.placed";
+const TRACE: &str = "00-a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1a1-b2b2b2b2b2b2b2b2-01";
 
 /// Runs the row. It needs no connector, so `--ours` changes nothing.
 pub async fn run(options: &Options, postgres: &Postgres) -> Result<Value> {
@@ -60,7 +67,10 @@ pub async fn run(options: &Options, postgres: &Postgres) -> Result<Value> {
             Database::create(postgres, side, &options.binary, &["orders".to_owned()]).await?;
         let clients = match (protocol, side) {
             (None, _) => database.start_clients(CLIENTS, None)?,
-            (Some(protocol), Side::Debezium) => start_binding(&database, protocol, INSERT)?,
+            (Some(protocol), Side::Debezium) => {
+                database.execute(ADD_TRACE).await?;
+                start_binding(&database, protocol, INSERT)?
+            }
             (Some(protocol), _) => start_binding(&database, protocol, &package_statement()?)?,
         };
         turn(&mut database, &clients, Duration::from_secs(1)).await?;
@@ -108,6 +118,7 @@ fn start_binding(database: &Database, protocol: &str, statement: &str) -> Result
     );
     std::fs::write(process.folder().join("script.sql"), script)?;
     let payload = serde_json::json!({"id": 123_456, "ts": 1.7e9, "pad": "x".repeat(250)});
+    let headers = serde_json::json!({"ce_type": TYPE, "traceparent": TRACE});
     let mut pgbench = Command::new(binaries.program("pgbench"));
     pgbench
         .args(["--no-vacuum", "--protocol", protocol, "--file=script.sql"])
@@ -116,6 +127,9 @@ fn start_binding(database: &Database, protocol: &str, statement: &str) -> Result
             "-Dp1=orders",
             &format!("-Dp2={payload}"),
             "-Dp3=application/json",
+            &format!("-Dp5={headers}"),
+            &format!("-Dtype={TYPE}"),
+            &format!("-Dtrace={TRACE}"),
         ])
         .arg(&database.url);
     process.launch(pgbench)?;
