@@ -11,7 +11,7 @@ import pytest
 import test_queue_functions
 from database import Database
 from queue_calls import Message, Queue
-from support import until
+from support import outbox, until
 from test_queue_functions import HOUR, both, buffers, numbers
 
 mysql = test_queue_functions.mysql
@@ -122,6 +122,18 @@ def test_second_process_on_a_host_is_no_crash(queue: Queue) -> None:
     assert not second.report("alive")
     assert not queue.heartbeat("older")
     assert restarts(queue) == 0
+
+
+@both
+def test_status_reports_a_crash_only_when_its_run_stays_silent(queue: Queue) -> None:
+    def reports_crashes() -> bool:
+        return "has crashed 3 times" in outbox("status", "--json", "--store", queue.db.url)
+
+    for _ in range(4):
+        Queue(queue.db).report("start", interval_ms=30_000)
+    assert not reports_crashes()
+    queue.pass_time(120)
+    assert reports_crashes()
 
 
 @both

@@ -13,6 +13,11 @@ pub struct ConsumerHealth {
     pub consumer: String,
     /// The most crashes in a row without progress, of any process that ran in the last 15 minutes.
     pub restarts: u64,
+    /// Those of `restarts` that a heartbeat may yet withdraw: a second process on a host looks like
+    /// a restart until the first one reports again.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub presumed_restarts: u64,
     /// Records that the broker deleted unread, in about the last day.
     pub lost: u64,
     /// Seconds since the last of those losses was noticed.
@@ -42,7 +47,23 @@ impl ConsumerHealth {
 
     /// Returns whether a process keeps crashing without progress.
     pub fn is_restarting(&self) -> bool {
-        self.restarts >= RESTARTS_MIN
+        self.restarts.saturating_sub(self.presumed_restarts) >= RESTARTS_MIN
+    }
+
+    /// Sets `presumed_restarts` from each consumer's restarts whose earlier run has stayed silent.
+    #[doc(hidden)]
+    pub fn confirm_restarts(all: &mut [Self], confirmed: Vec<(String, i64)>) {
+        for (consumer, confirmed) in confirmed {
+            if let Some(one) = all.iter_mut().find(|one| one.consumer == consumer) {
+                one.presumed_restarts = one.restarts.saturating_sub(confirmed.unsigned_abs());
+            }
+        }
+    }
+
+    /// Returns whether a status lists it.
+    #[doc(hidden)]
+    pub fn is_notable(&self) -> bool {
+        self.restarts >= RESTARTS_MIN || !self.problems().is_empty()
     }
 
     /// Describes each problem with its hint, the most urgent first. A text completes

@@ -95,7 +95,7 @@ impl ConsumerQueue {
                 one.near_exhaustion = queue.near_exhaustion;
             }
         }
-        health.retain(|one| !one.problems().is_empty());
+        health.retain(ConsumerHealth::is_notable);
     }
 }
 

@@ -53,6 +53,14 @@ const HEALTH: &str = "select consumer, max(restarts)::int8, least(sum(lost), 1e1
               where $1 and blocked group by consumer) h (consumer, restarts, lost, lost_at, blocked)
       group by consumer order by consumer limit 10000";
 
+/// The restarts of [`HEALTH`], without the runs that are not silent yet.
+const CONFIRMED_RESTARTS: &str = "select consumer, greatest(0, max(p.restarts - (
+            select count(*) from {schema}.inbox_run r
+             where (r.consumer, r.instance) = (p.consumer, p.instance)
+               and r.crashed_at is not null and r.silent_at > now())))
+       from {schema}.inbox_process p where seen_at > now() - interval '15 minutes' and restarts > 0
+      group by consumer";
+
 impl PostgresInbox {
     /// Returns the consumers that have problems. An inbox of an older version has none.
     pub(crate) async fn read_health(&self) -> Result<Vec<ConsumerHealth>, InboxError> {
@@ -84,7 +92,13 @@ impl PostgresInbox {
                 health.blocked_keys = blocked.unsigned_abs();
                 health
             });
-        let mut all = all.collect();
+        let mut all: Vec<_> = all.collect();
+        // The pool may have only one connection.
+        drop(tx);
+        if all.iter().any(ConsumerHealth::is_restarting) {
+            let confirmed = self.read_if_usable(CONFIRMED_RESTARTS).await?;
+            ConsumerHealth::confirm_restarts(&mut all, confirmed.unwrap_or_default());
+        }
         ConsumerQueue::add_to_health(queues, &mut all);
         Ok(all)
     }

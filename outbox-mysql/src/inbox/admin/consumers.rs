@@ -10,6 +10,16 @@ use crate::inbox::MySqlInbox;
 use crate::sql::row::{Columns, get};
 use crate::sql::{Sql, sql};
 
+/// Each consumer's restarts, without the runs that are not silent yet.
+const CONFIRMED_RESTARTS: Sql = Sql::fixed(
+    "select consumer, greatest(0, max(p.restarts - ( \
+            select count(*) from outbox_inbox_run r \
+             where r.consumer = p.consumer and r.instance = p.instance \
+               and r.crashed_at is not null and r.silent_at > utc_timestamp(6)))) \
+       from outbox_inbox_process p \
+      where seen_at > utc_timestamp(6) - interval 15 minute and restarts > 0 group by consumer",
+);
+
 impl<P: Connections> MySqlInbox<P> {
     /// A process that has stopped counts for 30 s beside the others.
     pub(super) async fn read_standings(&self) -> Result<Vec<ConsumerStatus>, InboxAdminError> {
@@ -84,6 +94,10 @@ impl<P: Connections> MySqlInbox<P> {
             Err(InboxAdminError::Missing(_)) => Vec::new(),
             all => all?,
         };
+        if all.iter().any(ConsumerHealth::is_restarting) {
+            let confirmed = queue::if_usable(self.map(CONFIRMED_RESTARTS, Columns::read).await)?;
+            ConsumerHealth::confirm_restarts(&mut all, confirmed.unwrap_or_default());
+        }
         ConsumerQueue::add_to_health(queues, &mut all);
         Ok(all)
     }

@@ -52,7 +52,7 @@ impl PostgresInbox {
     }
 
     /// Returns `None` if an inbox of an older version lacks an object, or the login may not use it.
-    async fn read_if_usable<T>(&self, sql: &str) -> Result<Option<Vec<T>>, InboxError>
+    pub(crate) async fn read_if_usable<T>(&self, sql: &str) -> Result<Option<Vec<T>>, InboxError>
     where
         T: for<'r> FromRow<'r, PgRow> + Send + Unpin,
     {
