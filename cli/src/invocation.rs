@@ -185,6 +185,7 @@ impl Cli {
             optional: match self.command {
                 Command::Status(_)
                 | Command::Lifecycle(_)
+                | Command::Consumer(_)
                 | Command::Resend(_)
                 | Command::Dead(Dead::Messages(_)) => &["destination", "inbox"],
                 Command::Reconcile(ref asked) if !asked.scheduled => &["inbox", "reconcile"],

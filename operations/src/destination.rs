@@ -175,6 +175,13 @@ async fn find(name: &str, admin: &dyn Admin) -> Result<Option<Served>, Error> {
 }
 
 /// Also returns after a timeout. The store then rejects the rename, and names the leader.
+/// Pauses a destination, and waits until its relay has finished what is in flight.
+#[doc(hidden)]
+pub async fn pause_and_wait(admin: &dyn Admin, name: &str) -> Result<(), Error> {
+    admin.pause(name, true).await?;
+    wait_until_idle(name, admin, &CancellationToken::new()).await
+}
+
 async fn wait_until_idle(
     name: &str,
     admin: &dyn Admin,

@@ -31,6 +31,7 @@ mod compression;
 mod format;
 mod http;
 mod oauth;
+mod offsets;
 mod once;
 mod options;
 mod partitioner;
@@ -123,6 +124,12 @@ impl Endpoint for KafkaAddress {
         }
         let options = self.options().map_err(|error| error.to_string())?;
         admin::create_test_topic(&mut options.cluster(), &name).await
+    }
+
+    async fn copy_offsets(&self, old: &str, new: &str) -> Result<usize, String> {
+        let options = self.options().map_err(|error| error.to_string())?;
+        let copied = offsets::copy(&mut options.cluster(), old, new).await;
+        copied.map_err(|error| error.to_string())
     }
 }
 

@@ -88,6 +88,16 @@ pub trait Endpoint: Send + Sync {
         let _ = topic;
         Ok(None)
     }
+
+    /// Gives the idle group `new` the offsets of `old`, and returns how many those are.
+    ///
+    /// # Errors
+    /// Why the broker did not read or store them.
+    #[doc(hidden)]
+    async fn copy_offsets(&self, old: &str, new: &str) -> Result<usize, String> {
+        let _ = (old, new);
+        Ok(0)
+    }
 }
 
 /// Why a broker could not be opened.

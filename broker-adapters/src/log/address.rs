@@ -22,7 +22,7 @@ use outbox_log_broker::limits::PARTITIONS_MAX;
 
 use super::held::HeldLog;
 use super::open::open;
-use super::{LogBroker, LogBrokerOptions, LogSource, RemoteLogSource};
+use super::{LogBroker, LogBrokerOptions, LogSource, RemoteLogSource, offsets};
 
 /// The bundled log.
 pub static ADAPTER: Adapter = Adapter {
@@ -167,6 +167,14 @@ impl Endpoint for LogAddress {
         let log = seen.map_err(|error| ConnectError::Local(Box::new(error)))?;
         let log = log.map_err(|error| ConnectError::Local(Box::new(error)))?;
         Ok(Arc::new(HeldLog::local(log)))
+    }
+
+    async fn copy_offsets(&self, old: &str, new: &str) -> Result<usize, String> {
+        let copied = match &self.place {
+            Location::Folder(path) => offsets::copy_in_folder(path, old, new).await,
+            Location::Server(client) => offsets::copy_at_server(client, old, new).await,
+        };
+        copied.map_err(|error| error.to_string())
     }
 }
 

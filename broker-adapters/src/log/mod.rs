@@ -6,6 +6,7 @@ mod backend;
 mod broker;
 mod headers;
 mod held;
+mod offsets;
 mod open;
 mod records;
 mod remote;

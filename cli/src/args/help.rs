@@ -31,7 +31,14 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Send", &["send", "timer", "dedup"]),
     (
         "Operate",
-        &["destination", "pause", "resume", "health", "audit"],
+        &[
+            "destination",
+            "consumer",
+            "pause",
+            "resume",
+            "health",
+            "audit",
+        ],
     ),
     ("Rare repairs", &["unrouted", "dead", "erase", "adopt"]),
     (
@@ -63,6 +70,7 @@ const EXAMPLES: &[&str] = &[
     "outbox completions bash",
     "outbox config check",
     "outbox config check --connect",
+    "outbox consumer rename billing invoicing",
     "outbox dead groups",
     "outbox dead list -d orders --state retrying",
     "outbox dead retry -d orders",

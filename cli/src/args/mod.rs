@@ -37,7 +37,9 @@ pub use init::{Destinations, Init};
 pub use lifecycle::{FailureFilter, FailureState, Failures, Lifecycle, Repair, Rerun};
 pub use log::{LogCommand, LogFind, LogTail};
 pub use migrate::Migrate;
-pub use operate::{Audit, Consent, Destination, Everywhere, IdFile, Resend, Status, Unrouted};
+pub use operate::{
+    Audit, Consent, Consumer, Destination, Everywhere, IdFile, Resend, Status, Unrouted,
+};
 pub use payload_limit::PayloadLimit;
 pub use protect::Protect;
 pub use reconcile::Reconcile;
@@ -138,6 +140,9 @@ pub enum Command {
     /// List, pause, resume, rename or remove destinations
     #[command(subcommand)]
     Destination(Destination),
+    /// Rename a consumer
+    #[command(subcommand)]
+    Consumer(Consumer),
     /// List, deliver or dismiss messages whose topic no destination covered
     #[command(subcommand)]
     Unrouted(Unrouted),

@@ -8,6 +8,26 @@ use uuid::Uuid;
 
 use crate::time::Moment;
 
+/// `outbox consumer`
+#[derive(Debug, Subcommand)]
+pub enum Consumer {
+    /// Rename a stopped consumer, with its inbox, queue, dead letters and position
+    ///
+    /// A consumer with a new name has applied nothing, and would apply every retained message again.
+    Rename {
+        /// Current name
+        old: String,
+        /// New name; use it in the consumer's code from now on
+        new: String,
+        /// Do not copy its group's offsets at the configured brokers, as for a group with another name
+        #[arg(long)]
+        no_offsets: bool,
+        /// Only check that it can be renamed
+        #[arg(long)]
+        dry_run: bool,
+    },
+}
+
 /// `outbox destination`
 #[derive(Debug, Subcommand)]
 pub enum Destination {

@@ -117,6 +117,7 @@ async fn dispatch(command: &Command, settings: &Settings, output: Output) -> Res
             status::run(args, &*admin(settings).await?, settings, output).await
         }
         Command::Lifecycle(command) => Box::pin(lifecycle::run(command, settings, output)).await,
+        Command::Consumer(command) => Box::pin(lifecycle::rename(command, settings, output)).await,
         Command::Ui(args) => ui::run(args, settings, output).await,
         Command::Dead(Dead::Letters(letters)) => letters::run(letters, settings, output).await,
         Command::Reconcile(args) => reconcile::run(args, settings, output).await,

@@ -297,6 +297,15 @@ pub trait InboxAdmin: Send + Sync {
         Err(no_queue("pause or resume a consumer"))
     }
 
+    /// Gives a consumer's applied ids, queue, dead letters and reports to the name `new`, atomically,
+    /// and returns the number of those ids. It fails while either name runs, or if `new` has queued
+    /// or dead messages. A dry run only checks and counts. The default fails.
+    #[doc(hidden)]
+    async fn rename(&self, old: &str, new: &str, dry_run: bool) -> Result<u64, InboxAdminError> {
+        let _ = (old, new, dry_run);
+        Err(no_queue("rename a consumer"))
+    }
+
     /// Queues again those of `records` that `consumer` has applied, in order, and returns their ids.
     /// Each leaves the inbox and joins the queue atomically, and does not expire. The default fails.
     async fn rerun(

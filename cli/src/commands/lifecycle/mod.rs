@@ -1,5 +1,5 @@
 //! `outbox failures`, `show`, `retry`, `discard`, `pause`, `resume` and `rerun`: the commands that
-//! work on destinations and consumers alike.
+//! work on destinations and consumers alike. `outbox consumer rename` finds its consumer as they do.
 
 mod change;
 mod encoder;
@@ -7,6 +7,7 @@ mod inboxes;
 mod list;
 pub(super) mod notes;
 mod plan;
+mod rename;
 mod report;
 mod scope;
 pub(super) mod show;
@@ -17,7 +18,7 @@ use std::sync::Arc;
 use outbox_core::{Admin, InboxAdmin};
 
 use super::{Opened, ask};
-use crate::args::Lifecycle;
+use crate::args::{Consumer, Lifecycle};
 use crate::config::Settings;
 use crate::exit::{Exit, Problem};
 use crate::output::Output;
@@ -77,14 +78,15 @@ impl<'a> Start<'a> {
     }
 }
 
-/// Runs a command in a database that need not hold an outbox.
-pub(super) async fn run(
-    command: &Lifecycle,
-    settings: &Settings,
-    output: Output,
-) -> Result<Exit, Problem> {
-    let (admin, inbox): (Option<Arc<dyn Admin>>, _) =
-        match open(&settings.store, IfMissing::Fail).await {
+/// A database that need not hold an outbox.
+struct Database {
+    admin: Option<Arc<dyn Admin>>,
+    inbox: Option<Arc<dyn InboxAdmin>>,
+}
+
+impl Database {
+    async fn open(settings: &Settings) -> Result<Self, Problem> {
+        let (admin, inbox) = match open(&settings.store, IfMissing::Fail).await {
             Ok(store) => (Some(store.admin), store.store.inbox_port()),
             Err(problem) if problem.exit == Exit::Schema => {
                 let inbox = backend(&settings.store)?.inbox().await;
@@ -92,12 +94,37 @@ pub(super) async fn run(
             }
             Err(problem) => return Err(problem),
         };
-    let start = Start {
-        admin: admin.as_deref(),
-        inbox: inbox.as_deref(),
-        ..Start::bare(settings, output)
-    };
-    run_in(command, start).await
+        Ok(Self { admin, inbox })
+    }
+
+    fn start<'a>(&'a self, settings: &'a Settings, output: Output) -> Start<'a> {
+        Start {
+            admin: self.admin.as_deref(),
+            inbox: self.inbox.as_deref(),
+            ..Start::bare(settings, output)
+        }
+    }
+}
+
+/// Runs a command in the configured database.
+pub(super) async fn run(
+    command: &Lifecycle,
+    settings: &Settings,
+    output: Output,
+) -> Result<Exit, Problem> {
+    let database = Database::open(settings).await?;
+    run_in(command, database.start(settings, output)).await
+}
+
+/// Runs `outbox consumer rename`.
+pub(super) async fn rename(
+    command: &Consumer,
+    settings: &Settings,
+    output: Output,
+) -> Result<Exit, Problem> {
+    let database = Database::open(settings).await?;
+    let scope = Scope::open(database.start(settings, output), true).await?;
+    rename::run(command, &scope).await
 }
 
 /// Runs a command in an open database.

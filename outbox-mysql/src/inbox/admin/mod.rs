@@ -239,6 +239,16 @@ impl<P: Connections> InboxAdmin for MySqlInbox<P> {
         Ok(self.repair(call).await?.contains(&true))
     }
 
+    async fn rename(&self, old: &str, new: &str, dry_run: bool) -> Result<u64, InboxAdminError> {
+        let call = sql!(
+            "call outbox_inbox_rename({old}, {new}, {dry_run})",
+            old,
+            new,
+            dry_run
+        );
+        Ok(self.repair::<u64>(call).await?.into_iter().sum())
+    }
+
     async fn prune(&self, age: Duration) -> Result<u64, InboxAdminError> {
         let seconds = age.max(Duration::from_micros(1)).as_secs_f64();
         let mut pruned = 0;

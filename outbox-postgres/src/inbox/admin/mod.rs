@@ -152,6 +152,12 @@ impl InboxAdmin for PostgresInbox {
         Ok(self.repair(call.bind(paused)).await?.contains(&true))
     }
 
+    async fn rename(&self, old: &str, new: &str, dry_run: bool) -> Result<u64, InboxAdminError> {
+        let call = self.admin_call(repair::RENAME).bind(old).bind(new);
+        let applied = self.repair::<i64>(call.bind(dry_run)).await?;
+        Ok(applied.into_iter().map(i64::unsigned_abs).sum())
+    }
+
     async fn prune(&self, age: Duration) -> Result<u64, InboxAdminError> {
         Self::prune(self, age).await.map_err(classify)
     }

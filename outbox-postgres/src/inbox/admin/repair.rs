@@ -14,6 +14,7 @@ use crate::inbox::{PostgresInbox, code, failed};
 pub(super) const RETRY_NOW: &str = "select {schema}.inbox_retry_now($1, $2)";
 pub(super) const DISCARD: &str = "select {schema}.inbox_discard($1, $2)";
 pub(super) const SET_PAUSED: &str = "select {schema}.inbox_set_paused($1, $2)";
+pub(super) const RENAME: &str = "select {schema}.inbox_rename($1, $2, $3)";
 const RERUN: &str = "select {schema}.inbox_rerun($1, $2, $3, $4, $5, $6)";
 
 impl PostgresInbox {
