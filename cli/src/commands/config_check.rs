@@ -41,6 +41,9 @@ struct Checked {
     discovery: Vec<DiscoverySettings>,
     /// Destinations as the store will know them.
     destinations: Vec<Value>,
+    /// The destinations that this program leaves to another one.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    external: Vec<String>,
     /// The scheduled reconciliations.
     reconcile: Vec<ReconcileSettings>,
     /// Inboxes whose consumers are watched.
@@ -147,6 +150,7 @@ pub async fn run(args: &ConfigCheck, settings: &Settings, output: Output) -> Res
             .map(|(name, store)| (name.clone(), store.clone()))
             .collect(),
         discovery: settings.discovery.clone(),
+        external: settings.external.clone(),
         destinations: settings
             .destinations
             .iter()
@@ -394,6 +398,11 @@ fn human(checked: &Checked) -> String {
             let (name, origin) = (plain(&d["name"]), plain(origin));
             overridden.push_str(&format!(" {name}.{key} comes from {origin}\n"));
         }
+    }
+    for name in &checked.external {
+        overridden.push_str(&format!(
+            " {name} is external: this program does not deliver it\n"
+        ));
     }
     let file = checked.file.as_deref().unwrap_or("no outbox.toml found");
     let changed = match settings_table(checked, false) {

@@ -104,6 +104,8 @@ pub struct HandlerError {
     source: Box<dyn StdError + Send + Sync>,
     /// Where it was made, such as at a `?`.
     frames: String,
+    /// `?` has chosen the class, and not the user.
+    is_converted: bool,
 }
 
 impl HandlerError {
@@ -143,6 +145,16 @@ impl HandlerError {
             delay: None,
             source,
             frames: crate::stack::frames(Location::caller()),
+            is_converted: false,
+        }
+    }
+
+    /// Returns the class that a constructor has chosen, and [`Class::Transient`] after a `?`.
+    #[doc(hidden)]
+    pub fn chosen_class(&self) -> Class {
+        match self.is_converted {
+            true => Class::Transient,
+            false => self.class,
         }
     }
 
@@ -195,7 +207,10 @@ impl<E: Into<Box<dyn StdError + Send + Sync>>> From<E> for HandlerError {
             true => Class::Permanent,
             false => Class::Transient,
         };
-        Self::new(class, source)
+        Self {
+            is_converted: true,
+            ..Self::new(class, source)
+        }
     }
 }
 

@@ -78,7 +78,7 @@ impl<S: Sink> SinkBroker<S> {
             Ok(Err(error)) => error,
             Err(_) => SendError::transient(format!("the sink did not respond within {limit:?}")),
         };
-        let (class, text) = (error.class(), error.to_string());
+        let (class, text) = (error.chosen_class(), error.to_string());
         if class == Class::Outage {
             outage.get_or_init(|| error.delay());
         }
@@ -102,7 +102,7 @@ impl<S: Sink> Broker for SinkBroker<S> {
 
     async fn check(&self) -> Result<(), CheckError> {
         let checked = guarded(async { self.sink.check().await }).await;
-        checked.map_err(|error| match error.class() {
+        checked.map_err(|error| match error.chosen_class() {
             Class::Permanent => CheckError::Unfit(error.to_string()),
             _ => CheckError::Unavailable(error.to_string()),
         })
@@ -193,6 +193,7 @@ mod tests {
                 b"panic" => panic!("a bug"),
                 b"hang" => std::future::pending().await,
                 b"bad" => Err(SendError::permanent("malformed")),
+                b"html" => Ok(serde_json::from_str("<html>")?),
                 b"busy" => Err(SendError::retry_after(Duration::from_secs(7), "slow down")),
                 _ => Ok(()),
             }
@@ -233,6 +234,13 @@ mod tests {
             words(&broker.deliver(&batch, Attempt::First).await),
             expected
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn response_that_is_no_json_is_retried() {
+        let broker = SinkBroker::new(Obedient::default());
+        let response = broker.deliver(&of_keys(&["html"]), Attempt::First).await;
+        assert!(words(&response)[0].starts_with("Transient: expected value"));
     }
 
     #[tokio::test(start_paused = true)]

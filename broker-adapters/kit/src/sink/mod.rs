@@ -3,6 +3,7 @@
 mod broker;
 mod stored;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
@@ -20,7 +21,7 @@ pub use broker::SinkBroker;
 /// | `SendError::retry_after(delay, e)` | the system throttles | waits that long, and uses no attempt |
 /// | any other error, a panic or a timeout | the cause is unknown | retries it with backoff. That uses an attempt if other records of its topic pass |
 ///
-/// A `serde_json::Error` is permanent, because a retry cannot fix a malformed payload.
+/// Unlike a handler's, a `serde_json::Error` is retried too, because it may concern a response.
 pub type SendError = commitsend_lite::HandlerError;
 
 /// A system of your own that receives messages, one [`send`](Sink::send) at a time.
@@ -53,7 +54,7 @@ pub trait Sink: Send + Sync + 'static {
     ///
     /// # Cancellation
     /// The future is dropped after [`Sink::timeout`], and when the relay loses its lease. The record
-    /// is then sent again.
+    /// is then sent again. Do not reuse that send's connection, which may still get its response.
     fn send(&self, record: &Record) -> impl Future<Output = Result<(), SendError>> + Send;
 
     /// Returns the most sends that run at once. The default is 16.
@@ -83,12 +84,38 @@ pub trait Sink: Send + Sync + 'static {
     /// `reconcile` then compares the consumers' inboxes, or a file of ids.
     ///
     /// # Errors
-    /// The system cannot be read now.
+    /// The system cannot be read now. A call that takes over 5 minutes counts as that.
     fn stored_ids(
         &self,
         since: DateTime<Utc>,
     ) -> impl Future<Output = Result<Option<Vec<Uuid>>, SendError>> + Send {
         let _ = since;
         async { Ok(None) }
+    }
+}
+
+/// Lets a service share its client with the relay.
+impl<S: Sink> Sink for Arc<S> {
+    fn send(&self, record: &Record) -> impl Future<Output = Result<(), SendError>> + Send {
+        S::send(self, record)
+    }
+
+    fn concurrency(&self) -> usize {
+        S::concurrency(self)
+    }
+
+    fn timeout(&self) -> Duration {
+        S::timeout(self)
+    }
+
+    fn check(&self) -> impl Future<Output = Result<(), SendError>> + Send {
+        S::check(self)
+    }
+
+    fn stored_ids(
+        &self,
+        since: DateTime<Utc>,
+    ) -> impl Future<Output = Result<Option<Vec<Uuid>>, SendError>> + Send {
+        S::stored_ids(self, since)
     }
 }

@@ -1,20 +1,24 @@
 //! Presents [`Sink::stored_ids`] as the records that a reconciliation reads.
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use chrono::{DateTime, Utc};
 use outbox_core::{Record, Source, SourceError, Stretch, TopicPartition, TopicPattern};
 use tokio::sync::OnceCell;
+use tokio::time::timeout;
 use uuid::Uuid;
 
-use super::Sink;
 use super::broker::guarded;
+use super::{SendError, Sink};
 use crate::ConnectError;
 use crate::shelf::seek_time;
 
 /// Records for each fetch.
 const PAGE_RECORDS: usize = 10_000;
+
+const LISTING_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// One partition, whatever the topics. Its records have no time, so none counts as unexpected.
 pub(super) struct Stored<S> {
@@ -26,7 +30,7 @@ pub(super) struct Stored<S> {
 impl<S: Sink> Stored<S> {
     /// Asks for the ids from now on, to learn whether the sink lists any. An error recurs later.
     pub async fn open(sink: Arc<S>) -> Result<Self, ConnectError> {
-        match guarded(async { sink.stored_ids(Utc::now()).await }).await {
+        match list(&*sink, Utc::now(), sink.timeout()).await {
             Ok(None) => Err(ConnectError::ListsNothing),
             _ => Ok(Self {
                 sink,
@@ -38,7 +42,7 @@ impl<S: Sink> Stored<S> {
 
     async fn ids(&self) -> Result<&Vec<Uuid>, SourceError> {
         let since = self.since.get().copied().unwrap_or_default();
-        let read = async || match guarded(async { self.sink.stored_ids(since).await }).await {
+        let read = async || match list(&*self.sink, since, LISTING_TIMEOUT).await {
             Ok(Some(ids)) => Ok(ids),
             Ok(None) => Err(SourceError::Permanent(
                 ConnectError::ListsNothing.to_string(),
@@ -47,6 +51,15 @@ impl<S: Sink> Stored<S> {
         };
         self.ids.get_or_try_init(read).await
     }
+}
+
+async fn list(
+    sink: &impl Sink,
+    since: DateTime<Utc>,
+    limit: Duration,
+) -> Result<Option<Vec<Uuid>>, SendError> {
+    let listed = timeout(limit, guarded(async { sink.stored_ids(since).await })).await;
+    listed.unwrap_or_else(|_| Err(format!("stored_ids did not return within {limit:?}").into()))
 }
 
 #[async_trait]

@@ -58,9 +58,9 @@ pub use async_trait::async_trait;
 pub use chrono::{DateTime, Utc};
 pub use destination::DestinationConfig;
 pub use embedded::{EmbedError, Embedded};
-pub use outbox_broker_kit::Address;
 #[doc(inline)]
 pub use outbox_broker_kit::sink::{SendError, Sink, SinkBroker};
+pub use outbox_broker_kit::{Address, AddressError, Host, Login, OptionHelp};
 #[cfg(feature = "cli")]
 pub use outbox_cli::Cli;
 pub use outbox_core::{

@@ -2,23 +2,29 @@
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use chrono::Utc;
 use outbox_broker_kit::sink::{Sink, SinkBroker};
-use outbox_broker_kit::{ConnectError, Endpoint};
 use outbox_core::{
-    Attempt, Batch, Broker, Class, Fence, Headers, Outcome, Pending, Source, TYPE_HEADER,
-    catch_panic,
+    Attempt, Batch, Broker, Class, Fence, Headers, Outcome, Pending, TYPE_HEADER, catch_panic,
 };
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
 const TOPIC: &str = "outbox-check";
 
 /// How long one batch may take, as in a relay.
 const TIMEOUT: Duration = Duration::from_secs(30);
+
+const DROPPED_SENDS: u32 = 4;
+
+/// How often in a row a broker may throttle without taking a message.
+const THROTTLES_MAX: u32 = 10;
 
 /// Sends about 200 records to the topic `outbox-check`, and checks that `sink` keeps its promises.
 /// It needs no database and no relay.
@@ -60,15 +66,14 @@ pub async fn check_sink(
     sink: impl Sink,
     stored: impl AsyncFnMut() -> Vec<Uuid>,
 ) -> Result<(), BrokerFault> {
-    let (broker, began) = (SinkBroker::new(sink), Utc::now());
-    let sent = check(&broker, stored).await?;
-    let unlisted = |error: &dyn fmt::Display| BrokerFault(format!("stored_ids failed: {error}"));
-    let source = match broker.held().await {
-        Err(ConnectError::ListsNothing) => return Ok(()),
-        held => held.map_err(|error| unlisted(&error))?,
+    let (sink, began) = (Arc::new(sink), Utc::now());
+    let sent = check(&SinkBroker::new(sink.clone()), stored).await?;
+    let listed = catch_panic(async { sink.stored_ids(began).await }).await;
+    let listed = listed.and_then(|listed| listed.map_err(|error| error.to_string()));
+    let Some(listed) = listed.map_err(|why| BrokerFault(format!("stored_ids failed: {why}")))?
+    else {
+        return Ok(());
     };
-    source.skip_before(began);
-    let listed = listed(&*source).await.map_err(|error| unlisted(&error))?;
     match sent.iter().find(|message| !listed.contains(&message.id)) {
         Some(message) => Err(BrokerFault(format!(
             "stored_ids lacks {}, so `outbox reconcile` would report it as lost",
@@ -123,6 +128,19 @@ async fn check(
     run.send("a second copy of a record", plain[..11].to_vec(), false)
         .await?;
 
+    // A response that is left unread makes each later send take the one before its own.
+    for waits in 1..=DROPPED_SENDS {
+        let dropped = vec![run.message(Some("dropped".into()), "{}")];
+        drop_midway(run.deliver(&dropped), waits).await;
+        let next = run.message(Some("next".into()), "{}");
+        let messages = [dropped, vec![next]].concat();
+        run.send("a record after a dropped send", messages, false)
+            .await?;
+        let hint = "or else do not reuse the connection of a send that was dropped";
+        let compared = run.compare(&stored().await);
+        compared.map_err(|fault| BrokerFault(format!("{fault}, {hint}")))?;
+    }
+
     let large = format!("\"{}\"", "x".repeat(1_000_000));
     let odd: [(&str, &str, &[u8]); 5] = [
         ("an empty record", "empty", b""),
@@ -136,26 +154,21 @@ async fn check(
         run.send(what, messages.into(), true).await?;
     }
 
-    let dropped = vec![run.message(Some("dropped".into()), "{}")];
-    // A future that is not ready at its first poll is dropped.
-    drop(timeout(Duration::ZERO, run.deliver(&dropped)).await);
-    run.send("a record whose first send was dropped", dropped, false)
-        .await?;
     run.compare(&stored().await)?;
     Ok(run.sent)
 }
 
-async fn listed(source: &dyn Source) -> Result<HashSet<Uuid>, outbox_core::SourceError> {
-    let mut ids = HashSet::new();
-    for partition in source.partitions(&[]).await? {
-        let (mut next, mut ended) = (0, false);
-        while !ended {
-            let stretch = source.fetch(&partition, next, usize::MAX).await?;
-            ids.extend(stretch.records.iter().filter_map(|record| record.id));
-            (next, ended) = (stretch.next, stretch.ended);
+/// Drops `call` when it has to wait for the `waits`th time.
+async fn drop_midway(call: impl Future, mut waits: u32) {
+    let mut call = pin!(call);
+    poll_fn(|context| {
+        waits -= 1;
+        match call.as_mut().poll(context).is_ready() || waits == 0 {
+            true => Poll::Ready(()),
+            false => Poll::Pending,
         }
-    }
-    Ok(ids)
+    })
+    .await;
 }
 
 /// Stands in for the relay.
@@ -207,6 +220,27 @@ impl<'a> Run<'a> {
     }
 
     async fn deliver(&self, messages: &[Pending]) -> Result<Vec<Outcome>, String> {
+        let mut throttles = 0;
+        loop {
+            let (mut outcomes, delay) = self.call(messages).await?;
+            let Some(delay) = delay.filter(|_| throttles < THROTTLES_MAX) else {
+                return Ok(outcomes);
+            };
+            sleep(delay.min(TIMEOUT)).await;
+            for outcome in &mut outcomes {
+                if matches!(outcome, Outcome::Failed(failure) if failure.class == Class::Outage) {
+                    *outcome = Outcome::Untried;
+                }
+            }
+            if outcomes.iter().any(|outcome| *outcome != Outcome::Untried) {
+                return Ok(outcomes);
+            }
+            throttles += 1;
+        }
+    }
+
+    /// Also returns the delay that the broker asks for.
+    async fn call(&self, messages: &[Pending]) -> Result<(Vec<Outcome>, Option<Duration>), String> {
         let batch = Batch {
             fence: self.fence.clone(),
             messages: messages.to_vec(),
@@ -217,14 +251,10 @@ impl<'a> Run<'a> {
         let call = catch_panic(async { self.broker.deliver(&batch, Attempt::First).await });
         let response = timeout(TIMEOUT, call).await;
         let response = response.map_err(|_| format!("no response within {TIMEOUT:?}"))?;
-        let answer = response
-            .map_err(|text| format!("it panicked: {text}"))?
-            .answer;
-        match answer
-            .into_result()
-            .map_err(|stopped| stopped.to_string())?
-        {
-            outcomes if outcomes.len() == messages.len() => Ok(outcomes),
+        let response = response.map_err(|text| format!("it panicked: {text}"))?;
+        let (delay, outcomes) = (response.retry_after, response.answer.into_result());
+        match outcomes.map_err(|stopped| stopped.to_string())? {
+            outcomes if outcomes.len() == messages.len() => Ok((outcomes, delay)),
             outcomes => Err(format!(
                 "{} messages got {} outcomes",
                 messages.len(),

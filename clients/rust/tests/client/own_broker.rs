@@ -1,5 +1,6 @@
 //! A broker of the user's own: in the embedded relay, and under `check_sink`.
 
+use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -33,6 +34,8 @@ enum Flaw {
     RejectsCopies,
     PanicsOnBinary,
     ListsTooFew,
+    /// This is no flaw.
+    Throttles,
 }
 
 struct Memory(Stored, Flaw);
@@ -42,6 +45,13 @@ impl Sink for Memory {
         let id = record_id(record);
         match self.1 {
             Flaw::Loses if record.offset == 100 => {}
+            Flaw::Throttles if record.offset == 50 && !self.0.ids().contains(&Uuid::nil()) => {
+                self.0.push(Uuid::nil());
+                return Err(SendError::retry_after(
+                    Duration::from_millis(1),
+                    "slow down",
+                ));
+            }
             Flaw::Reorders => self.0.0.lock().expect("no panic").insert(0, id),
             Flaw::RejectsCopies if self.0.ids().contains(&id) => return Err("a duplicate".into()),
             Flaw::PanicsOnBinary if std::str::from_utf8(&record.payload).is_err() => {
@@ -65,6 +75,7 @@ async fn check_names_each_flaw_of_a_sink() -> Tested {
         check_sink(Memory(stored.clone(), flaw), async || stored.ids()).await
     };
     check(Flaw::None).await?;
+    check(Flaw::Throttles).await?;
     for (flaw, expected) in [
         (Flaw::Loses, "was reported as sent, but is not stored"),
         (Flaw::Reorders, "is stored before an earlier one of its key"),
@@ -78,6 +89,27 @@ async fn check_names_each_flaw_of_a_sink() -> Tested {
         assert_fails(check(flaw).await, expected);
     }
     Ok(())
+}
+
+/// A connection whose server stores each request and then responds. It reads one response for each.
+struct OneConnection(Stored, tokio::sync::Mutex<VecDeque<Uuid>>);
+
+impl Sink for OneConnection {
+    async fn send(&self, record: &Record) -> Result<(), SendError> {
+        let mut requests = self.1.lock().await;
+        requests.push_back(record_id(record));
+        tokio::task::yield_now().await;
+        self.0.push(requests.pop_front().expect("a request"));
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn check_finds_a_response_that_a_dropped_send_left_unread() {
+    let stored = Stored::default();
+    let sink = OneConnection(stored.clone(), Default::default());
+    let checked = check_sink(sink, async || stored.ids()).await;
+    assert_fails(checked, "do not reuse the connection");
 }
 
 /// It rejects an empty payload without stopping its key, and panics on an array.
