@@ -53,9 +53,10 @@ def until_applied(db: Db, consumer: Process, *keys: str) -> None:
     consumer.until(lambda: db.by_key().keys() >= set(keys), f"it has applied {keys}")
 
 
-def start_at_the_end(db: Db, broker: Kafka, consume: Start) -> Process:
+def start_at_the_end(db: Db, broker: Kafka, consume: Start, runtime: str) -> Process:
     """Starts a new group after the records with the key `old`. It gets records in partition 0."""
-    for partition in range(Kafka.PARTITIONS):
+    # Rust has no option to start at the end, so its topic starts empty.
+    for partition in range(0 if runtime.startswith("rust") else Kafka.PARTITIONS):
         broker.publish([record("old", partition)], partition)
     consumer = consume(START="now")
     consumer.until(lambda: health(consumer) == "running", "it has subscribed")
@@ -84,9 +85,9 @@ def expect_added(db: Db, consumer: Process, keys: list[str]) -> None:
 
 @on_kafka
 def test_added_partitions_are_read_from_their_beginning(
-    db: Db, broker: Kafka, consume: Start
+    db: Db, broker: Kafka, consume: Start, runtime: str
 ) -> None:
-    consumer = start_at_the_end(db, broker, consume)
+    consumer = start_at_the_end(db, broker, consume, runtime)
     keys, added_at = grow(broker), time.monotonic()
     expect_added(db, consumer, keys)
     assert time.monotonic() - added_at < DISCOVERY_SECONDS
@@ -94,9 +95,9 @@ def test_added_partitions_are_read_from_their_beginning(
 
 @on_kafka
 def test_partitions_that_are_added_during_a_deploy_are_read_from_their_beginning(
-    db: Db, broker: Kafka, consume: Start
+    db: Db, broker: Kafka, consume: Start, runtime: str
 ) -> None:
-    start_at_the_end(db, broker, consume).stop()
+    start_at_the_end(db, broker, consume, runtime).stop()
     keys = grow(broker)
     # This partition existed at the group's start, and the group has read nothing from it.
     broker.publish([record("quiet", 0)], 1)
@@ -217,11 +218,13 @@ def test_follow_up_inherits_only_the_users_headers(db: Db, broker: Broker, consu
 
 @directly
 def test_listener_gives_its_connection_to_a_worker(
-    db: Database, broker: Inbox, consume: Start, limited_login: str
+    db: Database, broker: Inbox, consume: Start, limited_login: str, runtime: str
 ) -> None:
     db.close_gate()
     broker.publish(record(f"key-{n}", 0, gate=GATE) for n in range(100))
-    consumer = consume(WORKERS=WORKERS, DATABASE_URL=url(db.name, limited_login))
+    # A pool of sqlx that may exceed the limit stalls by itself, and Rust has no pool of its own.
+    pool = {"POOL_SIZE": WORKERS + 1} if runtime.startswith("rust") else {}
+    consumer = consume(WORKERS=WORKERS, DATABASE_URL=url(db.name, limited_login), **pool)
     consumer.until(lambda: db.sessions(db.AT_GATE) == WORKERS, "each worker has a connection")
     until_reported(db, consumer)  # That needs the last one.
     db.open_gate()

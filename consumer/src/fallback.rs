@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use crate::handler::{DeadRecord, Postponement};
 use crate::monitoring::unavailable::DEPENDENCY;
 use crate::reader::buffer::{BufferReceiver, Item};
-use crate::settings::{DeadPolicy, UnknownTypePolicy};
+use crate::settings::DeadPolicy;
 use crate::state::delays::unknown_type_wait;
 use crate::state::outages::{INBOX, Outages};
 use crate::state::{End, State};
@@ -108,8 +108,7 @@ impl<I: Inbox> Worker<I> {
             let Err(mut failure) = attempt.await? else {
                 return Ok(());
             };
-            let retries = self.state.settings.on_unknown_type == UnknownTypePolicy::Retry;
-            if failure.is_unknown_type && retries {
+            if failure.is_unknown_type && self.state.retries_unknown_type(&item.record) {
                 failure.permanent = false;
                 if let Some(wait) = unknown_type_wait(&item.record) {
                     attempts -= 1;

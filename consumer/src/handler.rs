@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use commitsend_lite::UnknownTypeError;
 pub(crate) use commitsend_lite::internal::Loan;
+use commitsend_lite::internal::handling;
 pub use commitsend_lite::{HandlerError, HandlerTx};
 use outbox_core::{Class, Record};
 use uuid::Uuid;
@@ -82,10 +83,10 @@ impl<Tx> Handler<Tx> {
 
     /// Only a batch handler may get more than one record.
     pub(crate) fn call(&self, mut records: Vec<Arc<Record>>, tx: HandlerTx<Tx>) -> Applying {
-        match self {
+        Box::pin(handling(records.clone(), || match self {
             Self::Each(handler) => handler(records.swap_remove(0), tx),
             Self::Batch(handler) => handler(records, tx),
-        }
+        }))
     }
 }
 

@@ -147,7 +147,7 @@ impl<I: Inbox> Maintenance<I> {
 /// Sends an event of the start or the shutdown, which a rejected report must not prevent.
 async fn heartbeat<I: Inbox>(state: &State<I>, event: &str, lost: u64) -> Result<(), String> {
     match send(state, event, lost, None, true).await {
-        Err(_) if state.process.has_runs() => send(state, event, lost, None, false).await,
+        Err(_) if state.runs().is_some() => send(state, event, lost, None, false).await,
         sent => sent,
     }
 }
@@ -191,7 +191,7 @@ pub(crate) async fn report_without_broker<I: Inbox>(
 /// Records that a shutdown has begun, so that a kill during it counts against no message.
 pub(crate) async fn stopping<I: Inbox>(state: Arc<State<I>>) {
     let mut failures = 0;
-    while state.process.has_runs() && heartbeat(&state, "stopping", 0).await.is_err() {
+    while state.runs().is_some() && heartbeat(&state, "stopping", 0).await.is_err() {
         failures += 1;
         sleep(outage_pause(failures)).await;
     }

@@ -54,7 +54,8 @@ pub(crate) struct Settings {
     pub(crate) isolation: Option<Isolation>,
     pub(crate) connections: Option<usize>,
     pub(crate) listen: ListenOn,
-    pub(crate) on_unknown_type: UnknownTypePolicy,
+    /// `None` is [`UnknownTypePolicy::Retry`], with a warning for each type.
+    pub(crate) on_unknown_type: Option<UnknownTypePolicy>,
     pub(crate) workers: usize,
     pub(crate) batch: usize,
     pub(crate) retry: RetryPolicy,
@@ -78,7 +79,7 @@ impl Settings {
             isolation: None,
             connections: None,
             listen: ListenOn::Inbox,
-            on_unknown_type: UnknownTypePolicy::default(),
+            on_unknown_type: None,
             workers: limits::WORKERS,
             batch,
             retry: RetryPolicy::default(),

@@ -234,6 +234,8 @@ impl Options {
             .set("auto.offset.reset", "error")
             .set("isolation.level", "read_committed")
             .set("session.timeout.ms", "10000")
+            // Only a refresh shows a new partition or topic.
+            .set("topic.metadata.refresh.interval.ms", "10000")
             .set("queued.max.messages.kbytes", "16384")
             // A subscription to `*` must not include these topics.
             .set(

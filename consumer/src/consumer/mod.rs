@@ -221,9 +221,10 @@ impl<I: Inbox> Consumer<I> {
         self
     }
 
-    /// What happens to a record whose event type has no handler. Default: it is retried.
+    /// What happens to a record whose event type has no handler. Default: it is retried, and the
+    /// first of each type gives a warning.
     pub fn on_unknown_type(mut self, policy: UnknownTypePolicy) -> Self {
-        self.settings.on_unknown_type = policy;
+        self.settings.on_unknown_type = Some(policy);
         self
     }
 
@@ -427,6 +428,7 @@ impl<I: Inbox> Consumer<I> {
             process: Process::new(&applier.consumer, self.settings.workers, batch),
             pool: Pool::new(&applier.inbox, &self.settings),
             activity: Activity::new(&*self.source, self.patterns, self.settings.workers),
+            schema: Default::default(),
             delay_warnings: DelayWarnings::default(),
             applier,
             patterns,

@@ -43,7 +43,7 @@ pub(crate) async fn run<I: Inbox>(
     let (failed, mut failures) = mpsc::channel(1);
     if has_contract {
         let started = async {
-            access::check_queue(&state, &stop).await?;
+            crate::state::schema::check_queue(&state, &stop).await?;
             maintenance.start(&stop).await
         };
         if let Err(end) = started.await {

@@ -3,10 +3,10 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use commitsend_lite::internal::{Listen, Notifications};
+use commitsend_lite::internal::{Listen, Notifications, PROBE};
 use commitsend_lite::{DriverError, Reply};
 use outbox_core::Inbox;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::jobs::wakeups::Wakeups;
 use crate::settings::ListenOn;
@@ -16,11 +16,21 @@ use crate::state::State;
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(30);
 
-/// A connection that is silent for this long is tested.
+/// How often the connection is tested.
 const PING_INTERVAL: Duration = Duration::from_secs(15);
 
 /// How long that test, or a new connection, may take.
 const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a probe's notification may take.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// With fewer spare connections than this, they are counted every [`SCARCE_INTERVAL`].
+const SCARCE: i64 = 10;
+const SCARCE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long the listener leaves the last connection to others.
+const GIVE_WAY: Duration = Duration::from_secs(300);
 
 /// The listeners of this process, one for each pool.
 static LISTENERS: Mutex<Vec<Weak<Listener>>> = Mutex::new(Vec::new());
@@ -38,7 +48,8 @@ pub(crate) async fn run<I: Inbox>(state: Arc<State<I>>) {
     if let Some((pool, payload)) = pool.zip(runs.wake_up_payload(state.consumer())) {
         let listener = Listener::shared(pool);
         listener.subscribe(payload, &state.process.wakeups);
-        listener.serve().await;
+        let is_chosen = matches!(state.settings.listen, ListenOn::Other(_));
+        listener.serve(is_chosen).await;
     }
 }
 
@@ -91,15 +102,23 @@ impl Listener {
         consumers.push((payload, Arc::downgrade(wakeups)));
     }
 
-    /// Never returns.
-    async fn serve(&self) {
+    /// Never returns. `is_chosen`: the user has passed the pool for this purpose.
+    async fn serve(&self, is_chosen: bool) {
         let _turn = self.turn.lock().await;
         let mut pause = RETRY_MIN;
-        while let Some(opened) = bounded(self.pool.listen()).await.transpose() {
+        while let Some(opened) = self.open(is_chosen).await.transpose() {
             let began = Instant::now();
-            let error = match opened {
+            let ended = match opened {
                 Ok(connection) => self.receive(connection).await,
-                Err(error) => error,
+                Err(error) => Err(error),
+            };
+            let Err(error) = ended else {
+                tracing::info!(
+                    "the database allows no further connection, so the consumer closes its \
+                     listener and polls. Hint: raise the connection limit"
+                );
+                sleep(GIVE_WAY).await;
+                continue;
             };
             if began.elapsed() >= PING_INTERVAL {
                 pause = RETRY_MIN;
@@ -118,19 +137,44 @@ impl Listener {
         std::future::pending().await
     }
 
-    /// Wakes consumers until the connection fails.
-    async fn receive(&self, mut connection: Box<dyn Notifications>) -> DriverError {
+    /// Returns `None` behind a pooler. A proxy or a pooler in session mode only looks like one, so
+    /// a chosen pool gets the chance to prove itself.
+    async fn open(&self, is_chosen: bool) -> Result<Option<Box<dyn Notifications>>, DriverError> {
+        let opened = bounded(self.pool.listen()).await?;
+        if opened.is_some() || !is_chosen {
+            return Ok(opened);
+        }
+        let Some(mut connection) = bounded(self.pool.listen_and_probe()).await? else {
+            return Ok(None);
+        };
+        match timeout(PROBE_TIMEOUT, connection.receive()).await {
+            Ok(Ok(payload)) if payload == PROBE => bounded(connection.ping()).await?,
+            Ok(Err(error)) => return Err(error),
+            _ => return Ok(None),
+        }
+        Ok(Some(connection))
+    }
+
+    /// Wakes consumers until the connection fails, or is the last one that the database allows. A
+    /// worker needs that more, and its pool does not reveal a rejected connection.
+    async fn receive(&self, mut connection: Box<dyn Notifications>) -> Result<(), DriverError> {
         let _listening = Listening(self);
         self.set_listening(true);
+        let mut interval = SCARCE_INTERVAL;
         loop {
-            let received = timeout(PING_INTERVAL, connection.receive()).await;
-            let alive = match received {
-                Ok(payload) => payload.map(|payload| self.wake(&payload)),
-                Err(_) => bounded(connection.ping()).await,
-            };
-            if let Err(error) = alive {
-                return error;
+            let due = Instant::now() + interval;
+            while let Ok(payload) = timeout_at(due, connection.receive()).await {
+                self.wake(&payload?);
+                if Instant::now() >= due {
+                    break;
+                }
             }
+            interval = match bounded(connection.spare_connections()).await? {
+                ..=0 => return Ok(()),
+                1..SCARCE => SCARCE_INTERVAL,
+                _ => PING_INTERVAL,
+            };
+            bounded(connection.ping()).await?;
         }
     }
 

@@ -18,3 +18,12 @@ pub(crate) mod queue;
 mod traffic;
 mod verdict;
 pub(crate) mod worker;
+
+/// Returns one of the tables that the runtimes of all languages share.
+#[cfg(test)]
+fn policy_vectors(table: &str) -> Vec<serde_json::Value> {
+    let path = "/../clients/conformance/vectors/policy.json";
+    let text = std::fs::read(env!("CARGO_MANIFEST_DIR").to_owned() + path).expect("read");
+    let all: serde_json::Value = serde_json::from_slice(&text).expect("JSON");
+    all[table].as_array().expect("a table").clone()
+}

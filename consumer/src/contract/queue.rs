@@ -87,9 +87,7 @@ impl<I: Inbox> Queue<I> {
         process.wakeups.times().retain(|time| *time > now);
         process.unavailable.expire(&state.notices);
         self.is_stopping = self.stop.is_cancelled();
-        if process.has_queue() {
-            process.scheduler.give_back(self.is_stopping);
-        }
+        state.give_back(self.is_stopping);
         let (held, asked) = (process.scheduler.held(), process.scheduler.room());
         let room = if self.is_stopping { 0 } else { asked.rows };
         let rows = match state.fetch(&held, room, asked.lane_rows).await {
@@ -115,8 +113,7 @@ impl<I: Inbox> Queue<I> {
         if count > 0 {
             self.traffic.record(now);
         }
-        // `inbox_due` also returns the messages that are held.
-        let wait = if room == 0 || process.has_queue() && count * 4 >= room {
+        let wait = if room == 0 || state.schema.suggests_backlog(count, room) {
             Duration::ZERO
         } else if state.has_broker || process.wakeups.is_listening() {
             POLL_INTERVAL
@@ -166,7 +163,7 @@ impl<I: Inbox> Queue<I> {
         self.state.process.scheduler.add(jobs);
     }
 
-    /// Without `inbox_requeue`, a message that has no handler here is left as it is.
+    /// A message that has no handler here is postponed, or else left as it is.
     fn accepts(&mut self, job: &Job) -> bool {
         if !matches!(job.origin, Origin::Unhandled { .. }) {
             return true;
@@ -180,6 +177,6 @@ impl<I: Inbox> Queue<I> {
                 "no handler for the topic of a deferred message, so its key waits. Hint: add one"
             );
         }
-        self.state.process.has_queue()
+        self.state.schema.can_postpone()
     }
 }

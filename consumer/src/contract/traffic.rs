@@ -37,6 +37,20 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_quiet_queue_is_polled_as_in_every_language() {
+        for case in crate::contract::policy_vectors("polls") {
+            let ms = |field: &str| Duration::from_millis(case[field].as_u64().expect("a time"));
+            let (mut traffic, start) = (Traffic::default(), Instant::now());
+            traffic.record(start);
+            assert_eq!(
+                traffic.pause(start + ms("quiet_ms")),
+                ms("wait_ms"),
+                "{case}"
+            );
+        }
+    }
+
+    #[test]
     fn pause_follows_the_gap_between_messages() {
         let (start, ms) = (Instant::now(), Duration::from_millis);
         for (fetches, now, pause) in [

@@ -20,6 +20,11 @@ impl Verdict {
         verdicts.iter().all(|verdict| *verdict == Self::Apply)
     }
 
+    /// Returns whether a job that ends with it lets its lane continue.
+    pub(super) fn advances(self) -> bool {
+        matches!(self, Self::Apply | Self::Duplicate | Self::DeadLettered)
+    }
+
     /// Reads one letter for each message. Returns `None` if a letter is unknown.
     pub(super) fn parse(letters: &str) -> Option<Vec<Self>> {
         let verdict = |letter| match letter {
@@ -31,5 +36,20 @@ impl Verdict {
             _ => None,
         };
         letters.bytes().map(verdict).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_lane_advances_as_in_every_language() {
+        for case in crate::contract::policy_vectors("verdicts") {
+            let verdicts = super::Verdict::parse(case["letter"].as_str().expect("a letter"));
+            assert_eq!(
+                case["advanced"],
+                verdicts.expect("known")[0].advances(),
+                "{case}"
+            );
+        }
     }
 }

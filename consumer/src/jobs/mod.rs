@@ -9,7 +9,7 @@ pub(crate) mod wakeups;
 mod window;
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::Notify;
@@ -27,10 +27,6 @@ pub(crate) struct Process {
     pub(crate) run: Uuid,
     /// A process of this consumer crashed lately, so each attempt is recorded before it begins.
     pub(crate) careful: AtomicBool,
-    /// The schema has `inbox_fetch` and `inbox_requeue`. It is set before any task starts.
-    pub(crate) has_queue: AtomicBool,
-    /// It also has `inbox_fetch_lanes` and the other calls that know a process by its run.
-    pub(crate) has_runs: AtomicBool,
     pub(crate) scheduler: Scheduler,
     /// Notified after each poll of the queue that has succeeded.
     pub(crate) polled: Notify,
@@ -50,8 +46,6 @@ impl Process {
         Self {
             run: uuid::Builder::from_random_bytes(rand::random()).into_uuid(),
             careful: AtomicBool::new(false),
-            has_queue: AtomicBool::new(false),
-            has_runs: AtomicBool::new(false),
             scheduler: Scheduler::new(workers, batch),
             polled: Notify::new(),
             unavailable: Unavailable::new(consumer),
@@ -62,14 +56,6 @@ impl Process {
             suspect_limits: Mutex::default(),
             wakeups: Arc::default(),
         }
-    }
-
-    pub(crate) fn has_queue(&self) -> bool {
-        self.has_queue.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn has_runs(&self) -> bool {
-        self.has_runs.load(Ordering::Relaxed)
     }
 
     pub(crate) fn is_new_suspect_limit(&self, limit: u32) -> bool {

@@ -11,6 +11,7 @@ mod failures;
 mod fetch;
 mod progress;
 pub(crate) mod status;
+mod topics;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,6 +36,7 @@ use crate::reader::failures::Failures;
 use crate::reader::fetch::Fetch;
 use crate::reader::progress::Progress;
 use crate::reader::status::ReaderStatus;
+use crate::reader::topics::MissingTopics;
 
 /// After this long, a source without records is taken to have none.
 const EMPTY_AFTER: Duration = Duration::from_secs(1);
@@ -47,6 +49,7 @@ pub(crate) struct Reader {
     room: Arc<Notify>,
     acks: Arc<Acks>,
     partitions: BTreeMap<TopicPartition, Partition>,
+    missing: MissingTopics,
     timers: Timers,
     health: Health,
     report_interval: Duration,
@@ -133,6 +136,7 @@ impl Reader {
             room,
             acks,
             partitions: BTreeMap::new(),
+            missing: MissingTopics::default(),
             timers: Timers::default(),
             health,
             report_interval,
@@ -155,6 +159,7 @@ impl Reader {
     async fn read_loop(&mut self) {
         loop {
             self.refresh().await;
+            self.missing.check_when_due(&self.fetcher).await;
             let (mut moved, count) = (false, self.partitions.len());
             for partition in self.partitions.values_mut() {
                 partition.siblings = count;
@@ -200,7 +205,11 @@ impl Reader {
             consumer,
             ..
         } = &self.fetcher;
-        let found = source.partitions(patterns).await?;
+        // A topic may be recreated without a rebalance, so its positions are forgotten. Its
+        // handlers continue, because no other process will get their records.
+        (self.partitions).retain(|of, _| !self.missing.contains(&of.topic));
+        let mut found = source.partitions(patterns).await?;
+        found.retain(|of| !self.missing.contains(&of.topic));
         // Drop revoked partitions before the next await, because their offsets must not be
         // committed.
         let held: BTreeSet<_> = found.iter().collect();
@@ -212,10 +221,18 @@ impl Reader {
                 "stopped reading a partition: it was reassigned or deleted"
             );
         }
+        // One partition's failure must not keep the others from being read.
+        let mut result = Ok(());
         for of in &found {
             let handler = patterns.iter().position(|p| p.matches(&of.topic));
             if let (Some(handler), false) = (handler, self.partitions.contains_key(of)) {
-                let start = source.committed(consumer, of).await?;
+                let start = match source.committed(consumer, of).await {
+                    Ok(start) => start,
+                    Err(error) => {
+                        result = Err(error);
+                        continue;
+                    }
+                };
                 tracing::info!(
                     consumer,
                     topic = &*of.topic,
@@ -227,7 +244,7 @@ impl Reader {
                 self.partitions.insert(of.clone(), partition);
             }
         }
-        Ok(())
+        result
     }
 
     async fn commit_when_due(&mut self) {
@@ -257,7 +274,7 @@ impl Reader {
     fn update_health(&mut self) {
         let failing = self.partitions.values().map(|p| &p.failures);
         let mut failing = failing.chain([&self.timers.failures, &self.timers.commit_failures]);
-        let is_failing = failing.any(Failures::is_repeated);
+        let is_failing = failing.any(Failures::is_repeated) || !self.missing.is_empty();
         let is_subscribed = self.fetcher.source.is_subscribed();
         let is_up = !is_failing && (is_subscribed || !self.has_fetched);
         if !self.has_fetched {

@@ -1,5 +1,7 @@
 //! How long a message waits without using an attempt.
 
+use std::collections::BTreeSet;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use chrono::Utc;
@@ -10,6 +12,7 @@ use crate::backoff::outage_pause;
 use crate::handler::Postponement;
 use crate::limits::DELAY_MAX;
 use crate::monitoring::throttle::Throttle;
+use crate::settings::UnknownTypePolicy;
 
 /// A longer delay is logged.
 const DELAY_USUAL_MAX: Duration = Duration::from_secs(86_400);
@@ -18,6 +21,9 @@ const DELAY_USUAL_MAX: Duration = Duration::from_secs(86_400);
 const DEPLOY_MAX: Duration = Duration::from_secs(15 * 60);
 const UNKNOWN_WAIT_MIN: Duration = Duration::from_secs(1);
 const UNKNOWN_WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// Further unknown types get no warning.
+const WARNED_TYPES_MAX: usize = 100;
 
 /// The servers' texts for a serialization failure or a deadlock. Not every driver reveals the SQLSTATE.
 const CONFLICTS: [&str; 4] = [
@@ -32,6 +38,8 @@ pub(crate) struct DelayWarnings {
     absurd: Throttle,
     long: Throttle,
     unknown_type: Throttle,
+    /// The unknown types that have had their warning.
+    types: Mutex<BTreeSet<String>>,
 }
 
 /// Returns the wait for a process that knows the record's type, or `None` for an old record.
@@ -50,6 +58,25 @@ pub(crate) fn conflict_pause(error: &str) -> Option<Duration> {
 }
 
 impl<I: Inbox> State<I> {
+    /// Returns whether a record without a handler is retried. Warns once for each type if the user
+    /// has not chosen that.
+    pub(crate) fn retries_unknown_type(&self, record: &Record) -> bool {
+        if let Some(policy) = self.settings.on_unknown_type {
+            return policy == UnknownTypePolicy::Retry;
+        }
+        let (types, event_type) = (self.delay_warnings.types.lock(), record.event_type());
+        let mut types = types.unwrap_or_else(PoisonError::into_inner);
+        if types.len() < WARNED_TYPES_MAX && types.insert(event_type.to_owned()) {
+            tracing::warn!(
+                target: LOGGER,
+                consumer = self.consumer(), event_type,
+                "no handler for this event type, so its key waits while the message is retried. \
+                 Hint: add a handler, ignore the type, or set on_unknown_type to DeadLetter"
+            );
+        }
+        true
+    }
+
     /// Counts and logs a postponement. Returns it with its delay bounded.
     pub(crate) fn postponed(
         &self,

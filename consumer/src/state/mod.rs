@@ -1,9 +1,9 @@
 //! What all tasks of a consumer share, and how they report a failure.
 
-mod calls;
 pub(crate) mod delays;
 pub(crate) mod outages;
 pub(crate) mod pool;
+pub(crate) mod schema;
 
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -40,6 +40,7 @@ pub(crate) struct State<I: Inbox> {
     pub(crate) acks: Arc<Acks>,
     pub(crate) pacer: Option<SharedPacer>,
     pub(crate) process: Process,
+    pub(crate) schema: schema::Schema,
     pub(crate) activity: Activity,
     pub(crate) pool: pool::Pool<I::Tx>,
     pub(crate) delay_warnings: delays::DelayWarnings,

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use serde::Serialize;
 
 use crate::checks::{text, TYPE_BYTES_MAX};
+use crate::follow_up::choose;
 use crate::{Headers, InvalidMessage, Message, Record};
 
 /// The event type, which is CloudEvents' `type`. Without it, the type is the topic.
@@ -36,6 +37,8 @@ impl Message {
 
     /// Sets the event type of any message. An empty one means the topic.
     pub fn with_type(self, event_type: impl Into<String>) -> Self {
+        let event_type = event_type.into();
+        choose(self.id, TYPE_HEADER, &event_type);
         self.header(TYPE_HEADER, event_type)
     }
 
@@ -52,6 +55,7 @@ impl Message {
 
     /// Sets a key of arbitrary bytes. It is stored as base64, which counts against the key's limit.
     pub fn binary_key(self, key: impl AsRef<[u8]>) -> Self {
+        choose(self.id, KEY_ENCODING_HEADER, BASE64_NAME);
         self.key(BASE64.encode(key))
             .header(KEY_ENCODING_HEADER, BASE64_NAME)
     }

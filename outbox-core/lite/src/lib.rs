@@ -57,6 +57,7 @@ mod delivery;
 mod driver;
 mod drivers;
 mod error;
+mod follow_up;
 mod handler;
 mod handlers;
 mod invalid;
@@ -102,8 +103,9 @@ pub mod internal {
     pub use crate::conventions::decode_key;
     pub use crate::delivery::{delivery, EndClosing};
     pub use crate::error::{describe, setup_hint};
+    pub use crate::follow_up::handling;
     pub use crate::handler::{trace, with_frames, Loan};
-    pub use crate::listen::{inbox_payload, Listen, Notifications, INBOX_CHANNEL};
+    pub use crate::listen::{inbox_payload, Listen, Notifications, INBOX_CHANNEL, PROBE};
     pub use crate::pooler::{is_own_backend, is_pooler_host, STARTUP_SETTINGS};
     pub use crate::stack::frames;
     #[cfg(feature = "runtime")]

@@ -19,11 +19,13 @@ impl TraceContext {
         Self(Some(Arc::new(current)))
     }
 
-    /// The message with the current trace context, unless it has one.
+    /// The message with the current trace context, unless it has one. In a handler, it also loses
+    /// the control headers that were copied from the handled record.
     ///
     /// # Errors
     /// The added headers exceed a limit.
     pub fn add_to(&self, mut message: Message) -> Result<Message, InvalidMessage> {
+        crate::follow_up::disinherit(&mut message);
         let Some(current) = &self.0 else {
             return Ok(message);
         };

@@ -147,6 +147,14 @@ pub trait Source: Send + Sync {
         true
     }
 
+    /// Returns the topics that `topics` name without a wildcard, and that do not exist or may not be
+    /// read. It is called every few seconds.
+    #[doc(hidden)]
+    async fn missing_topics(&self, topics: &[TopicPattern]) -> Result<Vec<String>, SourceError> {
+        let _ = topics;
+        Ok(Vec::new())
+    }
+
     /// Called once, when nothing more is read or committed: a source that shares partitions among
     /// several processes hands its own over.
     async fn close(&self) {}

@@ -212,6 +212,26 @@ impl Source for KafkaSource {
         }
     }
 
+    async fn missing_topics(&self, topics: &[TopicPattern]) -> Result<Vec<String>, SourceError> {
+        let names = topics.iter().map(|topic| topic.as_str().to_owned());
+        let names: Vec<_> = names.filter(|name| !name.contains('*')).collect();
+        if names.is_empty() {
+            return Ok(names);
+        }
+        self.ask(move |client| {
+            let mut missing = Vec::new();
+            for name in names {
+                let described = client.fetch_metadata(Some(&name), REQUEST_TIMEOUT)?;
+                let mut topics = described.topics().iter();
+                if topics.all(|topic| topic.partitions().is_empty()) {
+                    missing.push(name);
+                }
+            }
+            Ok(missing)
+        })
+        .await
+    }
+
     fn is_subscribed(&self) -> bool {
         let assigned = self.shared.assigned();
         assigned.count > 0 && !assigned.is_cut_off

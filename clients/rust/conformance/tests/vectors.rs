@@ -1,9 +1,10 @@
-//! The portable JSON encoder against the vectors that all languages share. The references are
-//! private, so `outbox-consumer` tests those.
+//! The portable JSON encoder and follow-ups against the vectors that all languages share. The rest
+//! is private, so `outbox-consumer` tests it.
 
 use chrono::DateTime;
-use commitsend::Message;
 use commitsend::portable::{Bytes, Decimal, Lossless, Portable, Time};
+use commitsend::testing::run_handler;
+use commitsend::{HandlerTx, Handlers, Headers, Message, TraceContext};
 use serde::{Deserialize, Serialize};
 
 #[derive(Deserialize)]
@@ -70,4 +71,71 @@ fn default_encoding_keeps_large_integers_and_rejects_nan_only_on_request() {
     assert_eq!(message.payload, r#"{"value":[null]}"#);
     let error = Message::json("t", &Lossless(nested)).expect_err("lossy");
     assert!(error.to_string().contains("Hint:"), "{error}");
+}
+
+#[derive(Deserialize)]
+struct Policy {
+    follow_ups: Vec<FollowUp>,
+}
+
+#[derive(Deserialize)]
+struct FollowUp {
+    name: String,
+    handled: Parts,
+    follow_up: Parts,
+    headers: Headers,
+}
+
+#[derive(Clone, Deserialize)]
+struct Parts {
+    payload: String,
+    key: String,
+    r#type: Option<String>,
+    headers: Headers,
+}
+
+impl Parts {
+    fn message(self) -> Message {
+        let mut message = Message::bytes("t", self.payload).key(self.key);
+        if let Some(own) = self.r#type {
+            message = message.with_type(own);
+        }
+        message.headers.extend(self.headers);
+        message
+    }
+}
+
+/// Returns the headers that are stored for what a handler of `handled` builds.
+async fn stored_in_handler(
+    handled: Message,
+    build: impl Fn() -> Message + Send + Sync + 'static,
+) -> Headers {
+    let (sender, stored) = std::sync::mpsc::channel();
+    let handlers = Handlers::new().otherwise(move |_, _: HandlerTx<()>| {
+        let message = TraceContext::default().add_to(build()).expect("valid");
+        sender.send(message.headers).expect("send");
+        async { Ok(()) }
+    });
+    run_handler(&handlers, (), handled).await.expect("handled");
+    stored.recv().expect("receive")
+}
+
+#[tokio::test]
+async fn follow_ups_have_the_headers_of_every_language() {
+    let policy = include_str!("../../../conformance/vectors/policy.json");
+    for case in serde_json::from_str::<Policy>(policy)
+        .expect("JSON")
+        .follow_ups
+    {
+        let build = move || case.follow_up.clone().message();
+        let stored = stored_in_handler(case.handled.message(), build).await;
+        assert_eq!(stored, case.headers, "{}", case.name);
+    }
+}
+
+#[tokio::test]
+async fn a_follow_up_may_choose_the_type_and_the_encoding_of_its_parent() {
+    let event = |n: u8| Message::bytes("t", vec![n]).with_type("a").binary_key([n]);
+    let stored = stored_in_handler(event(1), move || event(2)).await;
+    assert_eq!(stored, event(2).headers);
 }

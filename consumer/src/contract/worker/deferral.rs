@@ -16,7 +16,6 @@ use crate::monitoring::activity::reported_type;
 use crate::settings::DeadPolicy;
 use crate::state::End;
 use crate::state::outages::INBOX;
-use crate::transaction::with_timeout;
 
 /// Users filter log output by this name, so it does not follow the module's path.
 const LOGGER: &str = "outbox_consumer::contract::runner::deferring";
@@ -28,9 +27,6 @@ const FULL_PAUSE_MAX: Duration = Duration::from_secs(1);
 const DRAINING_MAX: Duration = Duration::from_secs(5);
 const DRAINING_PAUSE_MIN: Duration = Duration::from_millis(10);
 const DRAINING_PAUSE_MAX: Duration = Duration::from_millis(500);
-
-/// The most jobs that move to the queue in one transaction, which locks their lane.
-const MOVED_MAX: usize = 32;
 
 impl<I: Inbox> Worker<I> {
     pub(super) fn defer(&mut self, indexes: &[usize], reason: &Reason) {
@@ -89,11 +85,7 @@ impl<I: Inbox> Worker<I> {
             let moves = |job: &&Job| {
                 job.lane == lane && !lane.deferred && matches!(job.deferral, Some(Reason::Turn))
             };
-            let most = if self.state.process.has_queue() {
-                MOVED_MAX
-            } else {
-                1
-            };
+            let most = self.state.schema.moved_max();
             let count = self.jobs[at..].iter().take(most).take_while(moves).count();
             let outcomes = loop {
                 match self.store(at..at + count.max(1), &reason, retry).await {
@@ -141,25 +133,12 @@ impl<I: Inbox> Worker<I> {
             })
             .collect();
         let uses_attempt = matches!(reason, Reason::Turn | Reason::Failed(_));
-        let (contract, _permit) = (state.contract(), state.pool.permit().await);
-        if let (Some(runs), Some(failure)) = (state.runs(), failure) {
-            let failure = InboxFailure {
-                id: jobs[0].id,
-                event_type: reported_type(&jobs[0].record),
-                trace: failure.trace.as_deref(),
-            };
-            let storing = runs.requeue_failed(deferrals[0], uses_attempt, failure);
-            // A trace that the database rejects must not hold the message up.
-            if let Ok(outcome) = with_timeout("defer", storing).await {
-                return Ok(vec![outcome]);
-            }
-        }
-        let storing = match deferrals[..] {
-            [only] if state.process.has_queue() => contract.requeue(only, uses_attempt),
-            [only] => contract.defer(only),
-            _ => return with_timeout("defer", contract.requeue_lane(&deferrals)).await,
-        };
-        Ok(vec![with_timeout("defer", storing).await?])
+        let failure = failure.map(|failure| InboxFailure {
+            id: jobs[0].id,
+            event_type: reported_type(&jobs[0].record),
+            trace: failure.trace.as_deref(),
+        });
+        state.defer(&deferrals, uses_attempt, failure).await
     }
 
     /// Removes a job that the database has taken over.

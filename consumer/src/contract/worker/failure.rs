@@ -19,6 +19,11 @@ use crate::state::outages::INBOX;
 /// How long a message without a handler waits for a process that has one, beside a broker.
 const UNHANDLED_WAIT: Duration = Duration::from_secs(10);
 
+/// Returns the limit of the jobs of a failed call.
+fn halved(size: usize) -> usize {
+    (size / 2).max(1)
+}
+
 impl<I: Inbox> Worker<I> {
     /// Acts on the failure of the first `size` jobs. Returns the error of an outage.
     pub(super) async fn failed(
@@ -27,7 +32,7 @@ impl<I: Inbox> Worker<I> {
         mut failed: Failed,
     ) -> Result<Option<String>, End> {
         let (claimed, call) = (&failed.claimed, &failed.claimed[failed.call.clone()]);
-        if failed.is_unknown_type && self.retries_unknown_types() {
+        if failed.is_unknown_type && self.retries_unknown_type(call) {
             failed.failure.is_permanent = false;
             let wait = unknown_type_wait(&self.jobs[call[0]].record);
             failed.postponement = wait.filter(|_| call.len() == 1);
@@ -57,9 +62,9 @@ impl<I: Inbox> Worker<I> {
         // A later call counts only after those before it have committed, to keep a key's order.
         let is_first = failed.call.start == 0;
         if let Some(postponement) = failed.postponement.filter(|_| is_first) {
-            // Without `inbox_requeue`, checking a suspected commit uses an attempt. The next claim
-            // would do that whenever `inbox_due` has the row locked.
-            if failed.is_rolled_back && !self.state.process.has_queue() {
+            // The next claim would check the commit, and use an attempt, whenever a fetch has the
+            // row locked.
+            if failed.is_rolled_back && !self.state.schema.can_postpone() {
                 call.iter()
                     .for_each(|&at| self.jobs[at].suspected_commit = None);
             }
@@ -75,7 +80,7 @@ impl<I: Inbox> Worker<I> {
             [culprit] if is_first => self.retry(culprit, failure)?,
             _ => call
                 .iter()
-                .for_each(|&at| self.jobs[at].limit = call.len().div_ceil(2)),
+                .for_each(|&at| self.jobs[at].limit = halved(call.len())),
         }
         Ok(None)
     }
@@ -83,7 +88,7 @@ impl<I: Inbox> Worker<I> {
     /// Beside a broker, the message was meant for a handler that another process may have.
     /// Otherwise it is like an event type without a handler.
     pub(super) fn unhandled(&mut self) {
-        let (record, retries) = (&self.jobs[0].record, self.retries_unknown_types());
+        let (record, retries) = (&self.jobs[0].record, self.retries_unknown_type(&[0]));
         let error = format!(
             "no handler for topic {:?}. Hint: add a handler, or remove the topic from the \
              destination",
@@ -115,8 +120,12 @@ impl<I: Inbox> Worker<I> {
         is_last.then_some(self.state.settings.retry.initial)
     }
 
-    fn retries_unknown_types(&self) -> bool {
-        self.state.settings.on_unknown_type == UnknownTypePolicy::Retry
+    /// A batch does not show which of its records is unknown, and is split first.
+    fn retries_unknown_type(&self, call: &[usize]) -> bool {
+        match *call {
+            [only] => self.state.retries_unknown_type(&self.jobs[only].record),
+            _ => self.state.settings.on_unknown_type != Some(UnknownTypePolicy::DeadLetter),
+        }
     }
 
     /// Makes the jobs of one `call` wait without using an attempt.
@@ -129,7 +138,7 @@ impl<I: Inbox> Worker<I> {
             unavailable.failed(first.id, &failure.error, &state.notices);
         }
         let stays_at_broker = !first.lane.deferred && state.settings.on_dead == DeadPolicy::Stop;
-        if state.process.has_queue() && !stays_at_broker {
+        if state.schema.can_postpone() && !stays_at_broker {
             return self.defer(call, &Reason::Postponed(failure, postponement));
         }
         let backoff = outage_pause(first.pauses.saturating_add(1));
@@ -170,5 +179,16 @@ impl<I: Inbox> Worker<I> {
         let since = *self.jobs[at].failing_since.get_or_insert_with(Utc::now);
         let delay = self.state.backoff(self.jobs[at].attempt(), since);
         delay.filter(|_| !failure.is_permanent)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_batch_is_split_as_in_every_language() {
+        for case in crate::contract::policy_vectors("splits") {
+            let batch = case["batch"].as_u64().expect("a size") as usize;
+            assert_eq!(case["limit"], super::halved(batch), "{case}");
+        }
     }
 }

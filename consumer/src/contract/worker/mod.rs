@@ -92,7 +92,7 @@ fn joins<I: Inbox>(state: &State<I>, first: &Job, job: &Job) -> bool {
     let fits = |job: &Job| match job.origin {
         _ if job.deferral.is_some() || job.failures > 0 => false,
         Origin::Broker { .. } => true,
-        Origin::Deferred { attempts, .. } => attempts == 0 && state.process.has_queue(),
+        Origin::Deferred { attempts, .. } => attempts == 0 && state.schema.can_batch_queued(),
         Origin::Unhandled { .. } => false,
     };
     state.applier.may_share(first.handler, job.handler) && fits(first) && fits(job)
@@ -254,7 +254,7 @@ impl<I: Inbox> Worker<I> {
                 (Verdict::Defer, _) => Some(Reason::Turn),
                 (Verdict::Duplicate | Verdict::Waiting, Some(failure)) => {
                     // A queued one may also just wait for its turn, so it must use no attempt.
-                    Some(match deferred && self.state.process.has_queue() {
+                    Some(match deferred && self.state.schema.can_postpone() {
                         true => Reason::Delayed(failure, Duration::ZERO),
                         false => Reason::Failed(failure),
                     })
@@ -284,7 +284,7 @@ impl<I: Inbox> Worker<I> {
     }
 
     fn count(&mut self, job: &Job, verdict: Verdict) {
-        self.advanced = true;
+        self.advanced |= verdict.advances();
         if verdict == Verdict::DeadLettered {
             let (consumer, id) = (self.state.consumer(), job.id);
             tracing::info!(target: LOGGER, consumer, "skipping message {id}: it was dead-lettered");

@@ -6,6 +6,22 @@ use crate::Reply;
 
 const LISTEN: &str = "listen outbox_inbox";
 
+/// A probe has a channel of its own, because a pooler leaves its backend listening.
+const LISTEN_TO_PROBE: &str = "listen outbox_probe";
+const SEND_PROBE: &str = "notify outbox_probe, 'probe'";
+
+/// The limits do not apply to a superuser. The server's own processes lack a user or a database.
+const SPARE_CONNECTIONS: &str = "select least(
+        case when not r.rolsuper then nullif(r.rolconnlimit, -1) - a.of_role end,
+        case when not r.rolsuper then nullif(d.datconnlimit, -1) - a.of_database end,
+        current_setting('max_connections')::int8 - a.total
+            - current_setting('superuser_reserved_connections')::int8)
+   from pg_catalog.pg_roles r, pg_catalog.pg_database d,
+        (select count(*) filter (where usename = session_user) as of_role,
+                count(*) filter (where datname = current_database()) as of_database, count(*) as total
+           from pg_catalog.pg_stat_activity where usename is not null and datname is not null) a
+  where r.rolname = session_user and d.datname = current_database()";
+
 macro_rules! version {
     ($core:ident, $postgres:ident) => {
         const _: () = {
@@ -48,6 +64,17 @@ macro_rules! version {
                         Ok(Some(Box::new(listener) as Box<dyn Notifications>))
                     })
                 }
+
+                fn listen_and_probe(&self) -> Reply<'_, Option<Box<dyn Notifications>>> {
+                    let options = self.connect_options();
+                    Box::pin(async move {
+                        let mut listener = connect((*options).clone()).await?;
+                        Executor::execute(&mut listener, LISTEN_TO_PROBE).await?;
+                        let mut sender = connect((*options).clone()).await?;
+                        Executor::execute(&mut sender, SEND_PROBE).await?;
+                        Ok(Some(Box::new(listener) as Box<dyn Notifications>))
+                    })
+                }
             }
 
             impl Notifications for PgListener {
@@ -67,6 +94,11 @@ macro_rules! version {
                     // Unlike `select 1`, it shows the connection's purpose in `pg_stat_activity`.
                     let done = Executor::execute(self, LISTEN);
                     Box::pin(async move { Ok(done.await.map(drop)?) })
+                }
+
+                fn spare_connections(&mut self) -> Reply<'_, i64> {
+                    let row = Executor::fetch_one(self, SPARE_CONNECTIONS);
+                    Box::pin(async move { Ok(row.await?.try_get(0)?) })
                 }
             }
         };

@@ -17,8 +17,9 @@ pub use fake::{FakeOutbox, NoDatabase};
 pub(crate) use fake_state::Fake;
 pub use outbox::TestOutbox;
 
+use crate::follow_up::handling;
 use crate::handler::Loan;
-use crate::{Handlers, Message, OutboxError, WithoutTransaction};
+use crate::{Handlers, Message, OutboxError, Record, WithoutTransaction};
 
 /// Runs the handler of a message's type once, without the inbox, and returns the transaction.
 ///
@@ -53,7 +54,8 @@ async fn lend<Tx>(
     attempt: u32,
 ) -> (Tx, Result<(), OutboxError>) {
     let (loan, lent) = Loan::new(tx, attempt);
-    let handled = handlers.call(Arc::new(message.into()), lent).await;
+    let record = Arc::new(Record::from(message));
+    let handled = handling(vec![record.clone()], || handlers.call(record, lent)).await;
     let tx = loan.back().expect(
         "the handler returned without releasing the transaction. Hint: await the tasks that it \
          spawns, and let the HandlerTx go out of scope",

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use commitsend::{HandlerError, Record, Uuid, record_id};
+use commitsend::{HandlerError, Message, Outbox, Record, Uuid, record_id};
 use rustix::process::{Signal, getpid, kill_process};
 use sqlx::{AssertSqlSafe, Executor, MySql, Pool, Postgres, Row, Transaction};
 use tokio::time::sleep;
@@ -20,6 +20,11 @@ pub trait Effects: Send + 'static {
 
     /// Runs a statement whose placeholders do not match its two arguments.
     fn mistake(&mut self) -> impl Future<Output = sqlx::Result<()>> + Send;
+
+    fn enqueue(
+        &mut self,
+        message: Message,
+    ) -> impl Future<Output = Result<(), HandlerError>> + Send;
 }
 
 macro_rules! effects {
@@ -38,6 +43,12 @@ macro_rules! effects {
 
             async fn mistake(&mut self) -> sqlx::Result<()> {
                 Pool::begin(self).await?.mistake().await
+            }
+
+            async fn enqueue(&mut self, message: Message) -> Result<(), HandlerError> {
+                let mut tx = Pool::begin(self).await?;
+                tx.enqueue(message).await?;
+                Ok(tx.commit().await?)
             }
         }
 
@@ -66,6 +77,10 @@ macro_rules! effects {
             async fn mistake(&mut self) -> sqlx::Result<()> {
                 let query = sqlx::query($mistake).persistent($persistent);
                 query.bind(1).bind(2).execute(&mut **self).await.map(drop)
+            }
+
+            async fn enqueue(&mut self, message: Message) -> Result<(), HandlerError> {
+                Ok(Outbox::default().enqueue(self, message).await.map(drop)?)
             }
         }
     };
@@ -154,6 +169,11 @@ pub async fn apply(
         "unavailable" => return Err(HandlerError::outage("the scenario asked for an outage")),
         "swallow" => drop(tx.run("select 1/0").await),
         "mistake" => tx.mistake().await?,
+        "follow-up" => {
+            let mut message = Message::json("follow-up", &serde_json::json!({"follows": true}))?;
+            message.headers = record.headers.clone();
+            tx.enqueue(message.key("follow-up")).await?;
+        }
         "hang" => sleep(Duration::from_secs(3600)).await,
         "crash" => kill_process(getpid(), Signal::KILL)?,
         _ => return Err(format!("the scenario asks for {verb}").into()),

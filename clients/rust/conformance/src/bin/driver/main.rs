@@ -67,16 +67,21 @@ async fn consume<I: Inbox<Tx: Effects>>(
     if let Ok(limit) = millis("SHUTDOWN_TIMEOUT_MS") {
         consumer = consumer.shutdown_timeout(limit);
     }
-    if variable("ON_UNKNOWN_TYPE").is_ok_and(|policy| policy == "dead_letter") {
-        consumer = consumer.on_unknown_type(UnknownTypePolicy::DeadLetter);
-    }
+    consumer = match variable("ON_UNKNOWN_TYPE").as_deref() {
+        Ok("dead_letter") => consumer.on_unknown_type(UnknownTypePolicy::DeadLetter),
+        Ok(_) => consumer.on_unknown_type(UnknownTypePolicy::Retry),
+        Err(_) => consumer,
+    };
     consumer = match variable("LISTEN").as_deref() {
         Ok("false") => consumer.listen(false),
         Ok(direct) => consumer.listen_on(&PgPool::connect_lazy(direct)?),
         Err(_) => consumer,
     };
     tokio::spawn(print_health(consumer.health()));
-    Ok(with_handler(consumer, pattern, pool)?.run(shutdown).await?)
+    for topic in pattern.split(',') {
+        consumer = with_handler(consumer, topic, pool.clone())?;
+    }
+    Ok(consumer.run(shutdown).await?)
 }
 
 fn with_handler<I: Inbox<Tx: Effects>>(

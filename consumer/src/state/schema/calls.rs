@@ -3,11 +3,11 @@
 use std::pin::Pin;
 
 use outbox_core::{
-    DeferredMessage, Inbox, InboxClaim, InboxError, InboxFetch, InboxHeartbeat, InboxRuns,
-    InboxTicket,
+    Deferral, DeferralOutcome, DeferredMessage, Inbox, InboxClaim, InboxError, InboxFailure,
+    InboxFetch, InboxHeartbeat, InboxRuns, InboxTicket,
 };
 
-use super::State;
+use crate::state::State;
 use crate::transaction::with_timeout;
 
 type Call<'a, T> = Pin<Box<dyn Future<Output = Result<T, InboxError>> + Send + 'a>>;
@@ -36,7 +36,7 @@ macro_rules! on_reserved {
 
 impl<I: Inbox> State<I> {
     pub(crate) fn runs(&self) -> Option<&dyn InboxRuns<I::Tx>> {
-        self.contract().runs().filter(|_| self.process.has_runs())
+        self.contract().runs().filter(|_| self.schema.has_runs())
     }
 
     /// Renews the leases of the lanes in `held`, releases the others, and fetches.
@@ -55,7 +55,7 @@ impl<I: Inbox> State<I> {
             max_rows,
             lane_rows,
         };
-        let call: Call<'_, _> = match (self.runs(), self.process.has_queue()) {
+        let call: Call<'_, _> = match (self.runs(), self.schema.has_queue()) {
             (Some(runs), _) => on_reserved!(self, runs, |tx| runs.fetch_lanes(tx, fetch)),
             (None, true) => self.contract().fetch_queue(consumer, run, held, max_rows),
             (None, false) if rows == 0 => return Ok(Vec::new()),
@@ -120,6 +120,29 @@ impl<I: Inbox> State<I> {
             None => self.contract().claim(tx, claim),
         };
         with_timeout("claim", call).await
+    }
+
+    /// Hands jobs of one lane to the database. Only a single one has a `failure`.
+    pub(crate) async fn defer(
+        &self,
+        deferrals: &[Deferral<'_>],
+        uses_attempt: bool,
+        failure: Option<InboxFailure<'_>>,
+    ) -> Result<Vec<DeferralOutcome>, String> {
+        let (contract, _permit) = (self.contract(), self.pool.permit().await);
+        if let Some((runs, failure)) = self.runs().zip(failure) {
+            let storing = runs.requeue_failed(deferrals[0], uses_attempt, failure);
+            // A trace that the database rejects must not hold the message up.
+            if let Ok(outcome) = with_timeout("defer", storing).await {
+                return Ok(vec![outcome]);
+            }
+        }
+        let storing = match *deferrals {
+            [only] if self.schema.has_queue() => contract.requeue(only, uses_attempt),
+            [only] => contract.defer(only),
+            _ => return with_timeout("defer", contract.requeue_lane(deferrals)).await,
+        };
+        Ok(vec![with_timeout("defer", storing).await?])
     }
 
     /// Returns for each of a broker's messages whether its key is leaving the queue. After an
