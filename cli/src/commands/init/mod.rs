@@ -101,6 +101,12 @@ async fn set_up(
         let warning = |step: &Finding| format!("failed to {}. Hint: {}", step.text, step.cure);
         report.warnings.extend(skipped.iter().map(warning));
     }
+    // 1.1.0 created the view, which makes a dump need an administrator to restore it.
+    if is_mysql(&plan.settings.store) && !plan.keeps_file() {
+        let warning = "init creates no view outbox_message_status. Hint: if you query it, run \
+                       `outbox migrate --status-view`";
+        report.warnings.push(warning.to_owned());
+    }
     if report.ready {
         let open = store.open(IfMissing::Create).await?;
         open.store.check().await?;
