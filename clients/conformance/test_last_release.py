@@ -1,4 +1,4 @@
-"""The last recorded release's tests of each client package pass with the current package."""
+"""The tests of each client package in the releases from 1.1.0 on pass with the current package."""
 
 import os
 import re
@@ -11,7 +11,7 @@ from support import DOWNLOADS, ROOT, run, variable
 from test_packages import repository  # noqa: F401
 
 RELEASES = ROOT / "tests/releases"
-LAST = re.findall(r"^# release (\w+)", (RELEASES / "api.txt").read_text(), re.MULTILINE)[-1]
+RECORDED = re.findall(r"^# release (\w+)", (RELEASES / "api.txt").read_text(), re.MULTILINE)
 # The tests, and the inputs that they read. Go's other tests are inside the packages that they test.
 TESTS = [
     "clients/conformance/vectors",
@@ -25,26 +25,27 @@ TESTS = [
 ]
 
 
-@pytest.fixture
-def tree(repository: str, tmp_path: Path) -> Path:  # noqa: F811
-    """A copy of the working tree with the release's tests in place of its own."""
+@pytest.fixture(params=RECORDED[RECORDED.index("4e6f7fa2") :])
+def tree(request: pytest.FixtureRequest, repository: str, tmp_path: Path) -> Path:  # noqa: F811
+    """A copy of the working tree with a release's tests in place of its own."""
+    release = request.param
     tree, archive = tmp_path / "tree", tmp_path / "tests.tar"
     run("git", "clone", "--quiet", repository, tree)
-    run("git", "archive", "--output", archive, LAST, *TESTS, cwd=ROOT)
+    run("git", "archive", "--output", archive, release, *TESTS, cwd=ROOT)
     for directory in TESTS:
         shutil.rmtree(tree / directory)
     run("tar", "-xmf", archive, cwd=tree)
-    for patch in sorted((RELEASES / LAST).glob("*.patch")):
+    for patch in sorted((RELEASES / release).glob("*.patch")):
         run("git", "apply", "--unidiff-zero", patch, cwd=tree)
     return tree
 
 
-def test_package_passes_the_tests_of_the_last_release(package: Path, tree: Path) -> None:
+def test_package_passes_the_tests_of_a_release(package: Path, tree: Path) -> None:
     run(tree / "clients" / package.name / "check", "test", **DOWNLOADS)
 
 
 @pytest.mark.xdist_group("rust")
-def test_crate_passes_the_tests_of_the_last_release(tree: Path) -> None:
+def test_crate_passes_the_tests_of_a_release(tree: Path) -> None:
     # With a copy of this build and the runner's packages, Cargo reuses the dependencies.
     built, target = Path(variable("OUTBOX_TEST_BINARY")).parent, tree / "target"
     (target / "debug/deps").mkdir(parents=True)
