@@ -4,6 +4,7 @@ import os
 import re
 import shutil
 from pathlib import Path
+from xml.etree import ElementTree
 
 import pytest
 
@@ -23,12 +24,26 @@ TESTS = [
     "clients/typescript/test",
     "docs/quickstart",
 ]
+# The tests that demand what an earlier release's programs cannot run with (tests/releases/README.md).
+CONFLICTS = {
+    ("94bb27af", "java"): {
+        "onlyWhatTheCommitWouldWriteOnThisConnectionIsLocked",
+        "entitiesCanBeCompletedAfterTheEnqueue",
+        "versionConflictIsThrownAtTheCommit",
+        "tableThatCannotBeLockedOnlyWarns",
+        "locksChangedRowsBeforeEnqueue",
+    },
+}
 
 
 @pytest.fixture(params=RECORDED[RECORDED.index("4e6f7fa2") :])
-def tree(request: pytest.FixtureRequest, repository: str, tmp_path: Path) -> Path:  # noqa: F811
+def release(request: pytest.FixtureRequest) -> str:
+    return str(request.param)
+
+
+@pytest.fixture
+def tree(release: str, repository: str, tmp_path: Path) -> Path:  # noqa: F811
     """A copy of the working tree with a release's tests in place of its own."""
-    release = request.param
     tree, archive = tmp_path / "tree", tmp_path / "tests.tar"
     run("git", "clone", "--quiet", repository, tree)
     run("git", "archive", "--output", archive, release, *TESTS, cwd=ROOT)
@@ -40,8 +55,17 @@ def tree(request: pytest.FixtureRequest, repository: str, tmp_path: Path) -> Pat
     return tree
 
 
-def test_package_passes_the_tests_of_a_release(package: Path, tree: Path) -> None:
-    run(tree / "clients" / package.name / "check", "test", **DOWNLOADS)
+def test_package_passes_the_tests_of_a_release(package: Path, release: str, tree: Path) -> None:
+    directory = tree / "clients" / package.name
+    conflicts = CONFLICTS.get((release, package.name))
+    if conflicts is None:
+        run(directory / "check", "test", **DOWNLOADS)
+        return
+    run(directory / "check", "test", MAVEN_OPTS="-Dmaven.test.failure.ignore", **DOWNLOADS)
+    reports = (directory / "target/surefire-reports").glob("*.xml")
+    cases = [case for file in reports for case in ElementTree.parse(file).iter("testcase")]
+    failed = [one for one in cases if {"failure", "error"} & {child.tag for child in one}]
+    assert {re.split(r"\W", case.attrib["name"])[0] for case in failed} == conflicts
 
 
 @pytest.mark.xdist_group("rust")

@@ -13,7 +13,7 @@
 //! | `check` | Whether a cluster accepts the login, and has the topics |
 //! | `producer` | The rounds in which both brokers publish a batch |
 //! | `options` | From an address to validated options, and from those to the clients |
-//! | `admin`, `reader` | Requests about topics, and consumers outside a group |
+//! | `admin`, `offsets`, `reader` | Requests about topics and groups, and consumers outside a group |
 //! | `client` | Connections, logins and metadata |
 //! | `oauth` | Tokens for SASL/OAUTHBEARER and Amazon MSK |
 //! | `format`, `avro` | Messages as records, and payloads in a registry's schemas |

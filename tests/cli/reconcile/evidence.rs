@@ -260,7 +260,7 @@ async fn verdict_does_not_vouch_for_rows_that_were_deleted_unsent() {
     for (deleted, said) in [
         ("11 and 20", "10 seq(s) of this range have no message"),
         ("21 and 30", "10 seq(s) of this range have no message"),
-        ("1 and 10", "the outbox has no message"),
+        ("1 and 10", "the outbox retains no messages from before"),
     ] {
         let place = Place::new();
         configure(&place, "log:./log");
