@@ -24,7 +24,7 @@ TESTS = [
     "clients/typescript/test",
     "docs/quickstart",
 ]
-# The tests that demand what an earlier release's programs cannot run with (tests/releases/README.md).
+# These tests demand what breaks an earlier release's programs (tests/releases/README.md).
 CONFLICTS = {
     ("94bb27af", "java"): {
         "onlyWhatTheCommitWouldWriteOnThisConnectionIsLocked",

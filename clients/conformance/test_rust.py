@@ -107,7 +107,8 @@ def test_rustdoc_builds_as_on_the_registry_s_site_and_labels_features():
     variables = {"RUSTC_BOOTSTRAP": "commitsend", "RUSTDOCFLAGS": flags, "OPENSSL_NO_VENDOR": "1"}
     run(*doc, f"--target-dir={target}", cwd=ROOT, **variables, **DOWNLOADS)
     front = (target / "doc/commitsend/index.html").read_text()
-    listed = set(re.findall(r'<dt><a class="\w+" href="[^"]*" title="\w+ commitsend::(\w+)"', front))
+    item = r'<dt><a class="\w+" href="[^"]*" title="\w+ commitsend::(\w+)"'
+    listed = set(re.findall(item, front))
     assert {"Outbox", "Consumer", "RunGroup", "relay"} <= listed
     assert not {"Stretch", "Reply", "Error", "diesel", "sqlx_postgres"} & listed
     assert "Available on crate feature `consumer` only" in front

@@ -1,6 +1,5 @@
 //! Finds a message's id in a record, or in a broker's headers.
 
-use outbox_core::Record;
 use uuid::Uuid;
 
 /// The CloudEvents id in the bindings for Kafka, RabbitMQ, AMQP 1.0 and HTTP.
@@ -27,6 +26,7 @@ pub fn message_id(
 ///
 /// A derived id detects a record that is delivered again from the same position, but not one that
 /// its producer appended twice.
-pub fn record_id(record: &Record) -> Uuid {
+#[cfg(not(feature = "consumer"))]
+pub fn record_id(record: &outbox_core::Record) -> Uuid {
     record.inbox_id()
 }

@@ -82,7 +82,11 @@ pub use commitsend_lite::{
     Class, Delivery, Driver, HandlerError, HandlerTx, Handlers, Outbox, OutboxError,
     TopicPartition, UnknownTypeError, WithoutTransaction, blocking, migrate, migrate_at_least,
 };
-pub use identity::{message_id, record_id};
+pub use identity::message_id;
+#[cfg(not(feature = "consumer"))]
+pub use identity::record_id;
+#[cfg(feature = "consumer")]
+pub use outbox_consumer::record_id;
 pub use outbox_core::{
     Dedup, Headers, InvalidMessage, Isolation, Message, Rate, Record, RetryPolicy, Timer, When,
 };

@@ -85,6 +85,7 @@ pub struct Position {
 
 /// What a consumer is doing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Activity {
     /// It reports nothing.
     #[default]

@@ -66,7 +66,8 @@ def status(world: World) -> Iterator[str]:
 
 
 def status_table(world: World) -> Iterator[str]:
-    lines = [re.split(r" {2,}", line.strip()) for line in world.outbox.text("status", "--wide").splitlines()]
+    text = world.outbox.text("status", "--wide")
+    lines = [re.split(r" {2,}", line.strip()) for line in text.splitlines()]
     head, row, *_ = (cells for cells in lines if cells[0] in ("CONSUMER", NAME))
     true = {state.upper(): str(world.ledger.count(state)) for state in (*QUEUED, "dead")}
     yield from fields(NAME, dict(zip(head, row, strict=True)), **true)

@@ -3,8 +3,8 @@
 
 use chrono::DateTime;
 use commitsend::portable::{Bytes, Decimal, Lossless, Portable, Time};
-use commitsend::testing::run_handler;
-use commitsend::{HandlerTx, Handlers, Headers, Message, TraceContext};
+use commitsend::testing::{FakeOutbox, NoDatabase, run_handler};
+use commitsend::{HandlerTx, Handlers, Headers, Message};
 use serde::{Deserialize, Serialize};
 
 #[derive(Deserialize)]
@@ -110,14 +110,14 @@ async fn stored_in_handler(
     handled: Message,
     build: impl Fn() -> Message + Send + Sync + 'static,
 ) -> Headers {
-    let (sender, stored) = std::sync::mpsc::channel();
+    let mut fake = FakeOutbox::start();
+    let outbox = fake.outbox();
     let handlers = Handlers::new().otherwise(move |_, _: HandlerTx<()>| {
-        let message = TraceContext::default().add_to(build()).expect("valid");
-        sender.send(message.headers).expect("send");
-        async { Ok(()) }
+        let (outbox, message) = (outbox.clone(), build());
+        async move { Ok(outbox.enqueue(&mut NoDatabase, message).await.map(drop)?) }
     });
     run_handler(&handlers, (), handled).await.expect("handled");
-    stored.recv().expect("receive")
+    fake.enqueued().remove(0).headers
 }
 
 #[tokio::test]
