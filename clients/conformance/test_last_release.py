@@ -83,7 +83,7 @@ def test_crate_passes_the_tests_of_a_release(tree: Path) -> None:
     if os.system("pkg-config --exists openssl") == 0:
         variables["OPENSSL_NO_VENDOR"] = "1"
     packages = ["outbox-test-features", "outbox-cli", "commitsend", "outbox-conformance"]
-    tests = ["--frozen", "--test=client", "--test=vectors", *(f"-p{name}" for name in packages)]
+    tests = ["--locked", "--test=client", "--test=vectors", *(f"-p{name}" for name in packages)]
     printed = run("cargo", "test", *tests, cwd=tree, **variables, **DOWNLOADS)
     assert len(re.findall(r"^test result: ok\. [1-9]", printed, re.MULTILINE)) == 2
     shutil.rmtree(target)
