@@ -130,7 +130,7 @@ def test_hint_for_an_unfed_consumer_adds_it(db: Db, operator: Operator) -> None:
     assert operator.file.read_text().startswith(before)
     operator.run("relay --once")
     consumer.until(lambda: db.count("inbox") == 1, "it is fed")
-    assert "Mail.v2" not in operator.problems("consumers")
+    consumer.until(lambda: "Mail.v2" not in operator.problems("consumers"), "its report says so")
 
 
 def test_idle_destination_announces_itself(other_db: Db, operator: Operator) -> None:
