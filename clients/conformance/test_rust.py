@@ -95,8 +95,9 @@ def test_readme_has_the_install_command_that_is_tested():
     ],
 )
 def test_a_feature_pulls_in_no_other_driver_or_broker(features, wanted, unwanted):
-    tree = ["cargo", "tree", "--frozen", "--package=commitsend", "--edges=no-dev", "--prefix=none"]
-    names = {line.split()[0] for line in run(*tree, "-F", features, cwd=ROOT).splitlines()}
+    tree = ["cargo", "tree", "--locked", "--package=commitsend", "--edges=no-dev", "--prefix=none"]
+    lines = run(*tree, "-F", features, cwd=ROOT, **DOWNLOADS).splitlines()
+    names = {line.split()[0] for line in lines}
     assert wanted in names
     assert not names & unwanted
 
@@ -117,8 +118,8 @@ def test_rustdoc_builds_as_on_the_registry_s_site_and_labels_features():
 
 def test_kafka_feature_alone_has_the_protocol_features_that_it_needs():
     """A build of the workspace cannot show this, because other crates enable them too."""
-    tree = ["cargo", "tree", "--frozen", "--package=commitsend", "--edges=no-dev", "--prefix=none"]
-    lines = run(*tree, "-F", "kafka", "--format={p} {f}", cwd=ROOT).splitlines()
+    tree = ["cargo", "tree", "--locked", "--package=commitsend", "--edges=no-dev", "--prefix=none"]
+    lines = run(*tree, "-F", "kafka", "--format={p} {f}", cwd=ROOT, **DOWNLOADS).splitlines()
     features = next(line for line in lines if line.startswith("proto-kafka ")).split()[2]
     assert {"broker", "client"} <= set(features.split(","))
 
