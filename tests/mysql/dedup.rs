@@ -58,14 +58,12 @@ async fn waiters_do_not_deadlock_when_the_first_caller_rolls_back(flavor: Flavor
             id
         }));
     }
-    let waiting = format!(
-        "select count(*) from information_schema.processlist where db = '{}' \
-            and id <> connection_id() \
-            and (state = 'User lock' or info like '%insert into outbox_dedup%')",
-        f.db.name()
-    );
     let waits = until("all wait", TIMEOUT, async || {
-        Ok(f.db.number(&waiting).await == 4)
+        let waiting = f.db.sessions(|one| {
+            let is_inserting = one.statement.contains("insert into outbox_dedup");
+            one.is_here && (one.state == "User lock" || is_inserting)
+        });
+        Ok(waiting.await == 4)
     });
     waits.await.expect("in time");
     // The holder does not queue behind those that wait for it.

@@ -28,6 +28,7 @@ mod heartbeat;
 mod inbox;
 mod migrating;
 mod prepared;
+mod process_list;
 mod protecting;
 mod queue;
 mod reading;

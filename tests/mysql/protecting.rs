@@ -4,7 +4,7 @@ use outbox_core::{Admin, Finding, Severity};
 use outbox_mysql::{MySqlStore, Role};
 use outbox_tests::conformance::Fixture;
 use outbox_tests::conformance::stage::{lead, lead_all, messages, read, settle_rows};
-use outbox_tests::mysql::Flavor;
+use outbox_tests::mysql::{Flavor, Session};
 
 use crate::conformance::MySqlFixture;
 
@@ -39,14 +39,13 @@ async fn only_the_override_and_a_renumbering_delete_an_unsent_row(flavor: Flavor
 }
 
 async fn protect_tries_again_behind_an_open_transaction(flavor: Flavor) {
-    const WAITING: &str = "select count(*) from information_schema.processlist \
-         where db = database() and state like '%metadata lock'";
+    let is_waiting = |one: &Session| one.is_here && one.state.ends_with("metadata lock");
     let f = MySqlFixture::new(flavor).await;
     let mut tx = f.db.pool().begin().await.expect("begin");
     sqlx::query(COUNT).execute(&mut *tx).await.expect("read");
     let commit_after_one_attempt = async {
         for waiting in [1, 0] {
-            while f.db.number(WAITING).await != waiting {}
+            while f.db.sessions(is_waiting).await != waiting {}
         }
         tx.commit().await.expect("commit");
         Ok(())

@@ -86,13 +86,13 @@ async fn stalled_insert_takes_a_new_number(flavor: Flavor) {
         let call = "start transaction; call outbox_enqueue('stalled', '1', 'k'); commit";
         pool.execute(call).await
     });
-    let waiting = format!(
-        "select count(*) from information_schema.processlist \
-          where db = '{}' and info like 'insert into outbox_message%' and time >= 2",
-        f.db.name()
-    );
     let waits = until("the insert is slow", TIMEOUT, async || {
-        Ok(f.db.number(&waiting).await == 1)
+        let slow = f.db.sessions(|one| {
+            one.is_here
+                && one.seconds >= 2
+                && one.statement.starts_with("insert into outbox_message")
+        });
+        Ok(slow.await == 1)
     });
     waits.await.expect("in time");
     // The process list shows an insert before it has its number, so this row must not take one.

@@ -106,12 +106,9 @@ async fn relay_role_visits_and_leads_with_four_connections_and_leaves_none(flavo
     // Its rollback is still on its way when the store closes.
     store.backlogs().await.expect("backlogs");
     Store::close(&store).await;
-    let open = format!(
-        "select count(*) from information_schema.processlist where user = '{}_relay'",
-        f.db.name()
-    );
+    let relay = format!("{}_relay", f.db.name());
     let closed = until("no connection is left", TIMEOUT / 3, async || {
-        Ok(f.db.number(&open).await == 0)
+        Ok(f.db.sessions(|one| one.user == relay).await == 0)
     });
     closed.await.expect("before the server's wait_timeout");
 }

@@ -10,7 +10,7 @@ use outbox_mysql::{MySqlStore, Role};
 pub use outbox_test_servers::mysql::Flavor;
 use outbox_test_servers::{PASSWORD, Server};
 use sqlx::mysql::{MySqlPool, MySqlPoolOptions};
-use sqlx::{AssertSqlSafe, Connection, Executor, MySqlConnection};
+use sqlx::{AssertSqlSafe, Connection, Executor, MySqlConnection, Row};
 
 /// Options of servers that no test kills. They save the time of a file and a sync for each table.
 const SHARED: [&str; 4] = [
@@ -19,6 +19,21 @@ const SHARED: [&str; 4] = [
     "--innodb-doublewrite=OFF",
     "--innodb-stats-persistent=OFF",
 ];
+
+/// A row of the server's process list.
+#[derive(Debug)]
+pub struct Session {
+    /// Whether it uses this test's database.
+    pub is_here: bool,
+    /// Its login.
+    pub user: String,
+    /// The time in its state.
+    pub seconds: u64,
+    /// What it does or waits for.
+    pub state: String,
+    /// The statement that it runs, or an empty text.
+    pub statement: String,
+}
 
 /// An empty database. Its server ends with the test process.
 #[derive(Debug)]
@@ -85,6 +100,27 @@ impl TestDb {
         number
             .await
             .unwrap_or_else(|error| panic!("{sql}: {error}"))
+    }
+
+    /// Counts the server's sessions that `is_wanted`.
+    pub async fn sessions(&self, is_wanted: impl Fn(&Session) -> bool) -> i64 {
+        // On MySQL 9, other tests' binary values make `information_schema.processlist` fail.
+        let rows = self.pool.fetch_all("show full processlist").await;
+        let mut count = 0;
+        for row in rows.expect("the process list") {
+            let text = |column| {
+                let bytes: Option<&[u8]> = row.try_get_unchecked(column).expect(column);
+                String::from_utf8_lossy(bytes.unwrap_or_default()).into_owned()
+            };
+            count += i64::from(is_wanted(&Session {
+                is_here: text("db") == self.name,
+                user: text("User"),
+                seconds: text("Time").parse().unwrap_or_default(),
+                state: text("State"),
+                statement: text("Info"),
+            }));
+        }
+        count
     }
 
     /// Installs the outbox, and returns the store as `root`.

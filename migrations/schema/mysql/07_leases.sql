@@ -71,9 +71,16 @@ delimiter $$
 -- are 0 unless the definer has PROCESS.
 create procedure if not exists outbox_replication()
 begin
-    select count(case when user = 'system user' and command <> 'Daemon' then 1 end) as incoming,
-           count(case when command like 'Binlog Dump%' then 1 end) as outgoing
-      from information_schema.processlist;
+    declare incoming, outgoing bigint;
+    -- MySQL 9 fails while any session runs a statement with an emoji or a binary value.
+    declare continue handler for 3854
+        select count(case when user = 'system user' and command <> 'Daemon' then 1 end),
+               count(case when command like 'Binlog Dump%' then 1 end)
+          into incoming, outgoing from performance_schema.processlist;
+    select count(case when user = 'system user' and command <> 'Daemon' then 1 end),
+           count(case when command like 'Binlog Dump%' then 1 end)
+      into incoming, outgoing from information_schema.processlist;
+    select incoming, outgoing;
 end$$
 
 delimiter ;

@@ -56,10 +56,7 @@ pub(crate) async fn examine(store: &MySqlStore) -> Result<Vec<Finding>, StoreErr
     ));
     let (mut procedures, mut replicas) = (procedures(db).await?, 0);
     if procedures.severity == Severity::Ok {
-        let mut db = store.db(CONTEXT).await?;
-        (_, replicas) = db.one::<(u64, u64)>(replication::THREADS).await?;
-    }
-    if procedures.severity == Severity::Ok {
+        replicas = replication::readers(&mut store.db(CONTEXT).await?).await?;
         procedures = missing_grants(store).await?.unwrap_or(procedures);
     }
     findings.push(procedures);

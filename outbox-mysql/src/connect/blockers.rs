@@ -10,17 +10,8 @@ use std::time::Duration;
 use outbox_core::Blocker;
 
 use super::pool::{Db, Lane, Pool};
+use super::process_list::{SESSIONS_IN_FULL, Session};
 use crate::sql::{Sql, sql};
-
-/// Each slow statement's session and seconds, whether it waits for a table, and whether it is a read
-/// of the outbox's tables by this login.
-const SLOW: Sql = Sql::fixed(
-    "select id, time, coalesce(state regexp '^Waiting for .*(lock|table flush)$', 0), \
-            user = substring_index(user(), '@', 1) and instr(info, 'outbox_') > 0 \
-            and info not regexp '^(insert|update|delete|replace|alter|lock)' \
-       from information_schema.processlist \
-      where db = database() and time >= 1 and info is not null order by time desc limit 1000",
-);
 
 /// The waiter, the holder and the table of: metadata locks, MySQL's row locks, and MariaDB's. A
 /// reader blocks others only while a session such as an `ALTER TABLE` waits for it.
@@ -55,8 +46,8 @@ const WAITS: [Sql; 3] = [
 /// While this runs, the pool cannot notice a silent server.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Blockers that are described, with one statement each.
 const BLOCKERS_MAX: usize = 20;
+const SUSPECTS_MAX: usize = 10;
 
 /// For each waiting session, the sessions that it waits for, and for which table.
 type Waits = BTreeMap<u64, (Vec<u64>, Option<String>)>;
@@ -73,20 +64,28 @@ async fn find(pool: &Arc<Pool>) -> Vec<Blocker> {
         return Vec::new();
     };
     let mut db = db.outliving_errors();
-    let slow: Vec<(u64, f64, bool, bool)> = db.all(SLOW).await.unwrap_or_default();
+    let mut sessions: Vec<Session> = db.all(SESSIONS_IN_FULL).await.unwrap_or_default();
+    sessions.sort_by(|a, b| b.seconds.total_cmp(&a.seconds));
+    let own = sql!("select database(), substring_index(user(), '@', 1)");
+    let (database, user): (String, String) = db.one(own).await.unwrap_or_default();
+    let local = sessions.iter().filter(|one| one.database == database);
+    let is_slow = |session: &&Session| session.seconds >= 1.0 && !session.statement.is_empty();
+    let slow: Vec<_> = local.clone().filter(is_slow).collect();
     if slow.is_empty() {
         return Vec::new();
     }
     let waits = waits(&mut db).await;
     let mut found = BTreeMap::<Option<u64>, Blocker>::new();
-    for (id, seconds, is_for_table, is_read) in slow {
+    for session in slow {
+        let (id, is_for_table) = (session.id, session.waits_for_table());
+        let is_read = session.user == user && reads_the_outbox(&session.statement);
         let mut holders: Vec<_> = roots(id, &waits).into_iter().map(Some).collect();
         if holders.is_empty() && is_for_table {
             holders.push(None);
         }
         for holder in holders {
             let blocker = found.entry(holder).or_default();
-            blocker.waited_seconds = blocker.waited_seconds.max(seconds);
+            blocker.waited_seconds = blocker.waited_seconds.max(session.seconds);
             blocker.blocks_reads |= is_for_table && is_read;
             blocker.table = blocker.table.take().or_else(|| waits.get(&id)?.1.clone());
         }
@@ -94,10 +93,20 @@ async fn find(pool: &Arc<Pool>) -> Vec<Blocker> {
     let mut all = Vec::new();
     // An unknown holder comes last.
     for (holder, mut blocker) in found.into_iter().rev().take(BLOCKERS_MAX) {
-        describe(&mut db, holder, &mut blocker).await;
+        (blocker.session, blocker.hint) = name_and_hint(holder);
+        blocker.details = match holder {
+            Some(id) => details(&sessions, id),
+            None => suspects(local.clone(), blocker.waited_seconds),
+        };
         all.push(blocker);
     }
     all
+}
+
+fn reads_the_outbox(statement: &str) -> bool {
+    let statement = statement.to_ascii_lowercase();
+    let writes = ["insert", "update", "delete", "replace", "alter", "lock"];
+    statement.contains("outbox_") && !writes.iter().any(|word| statement.starts_with(word))
 }
 
 async fn waits(db: &mut Db) -> Waits {
@@ -126,44 +135,40 @@ fn roots(waiter: u64, waits: &Waits) -> BTreeSet<u64> {
     reached
 }
 
-async fn describe(db: &mut Db, holder: Option<u64>, blocker: &mut Blocker) {
-    (blocker.session, blocker.hint) = match holder {
-        None => {
-            blocker.details = suspects(db, blocker.waited_seconds as u64).await;
-            (
+fn name_and_hint(holder: Option<u64>) -> (String, String) {
+    match holder {
+        None => (
             "a session that this login cannot identify".to_owned(),
             "find it with SHOW PROCESSLIST. To have it named, enable performance_schema with the \
-                 instrument wait/lock/metadata/sql/mdl, and use a login that may read it"
+             instrument wait/lock/metadata/sql/mdl, and use a login that may read it"
                 .to_owned(),
-        )
-        }
+        ),
         Some(0) => (
             "a prepared transaction".to_owned(),
             "find it with XA RECOVER, and commit it or roll it back".to_owned(),
         ),
-        Some(id) => {
-            let details = sql!(
-                "select concat('user ', user, ', ', if(command = 'Sleep', 'idle', 'active'), \
-                               ' for ', time, ' s') \
-                   from information_schema.processlist where id = {id}",
-                id
-            );
-            blocker.details = db.one(details).await.unwrap_or_default();
-            let hint = format!("let that session finish, or end it with `kill {id}`");
-            (format!("session {id}"), hint)
-        }
+        Some(id) => (
+            format!("session {id}"),
+            format!("let that session finish, or end it with `kill {id}`"),
+        ),
+    }
+}
+
+fn details(sessions: &[Session], id: u64) -> String {
+    let Some(holder) = sessions.iter().find(|session| session.id == id) else {
+        return String::new();
     };
+    let activity = if holder.is_idle() { "idle" } else { "active" };
+    format!("user {}, {activity} for {} s", holder.user, holder.seconds)
 }
 
 /// Lists the sessions that wait for no lock, and have been idle or busy since before the wait.
-async fn suspects(db: &mut Db, waited: u64) -> String {
-    let query = sql!(
-        "select id from information_schema.processlist \
-          where db = database() and time >= {waited} and coalesce(state, '') not like 'Waiting for %' \
-          order by time desc limit 10",
-        waited
-    );
-    let ids: Vec<String> = db.all(query).await.unwrap_or_default();
+fn suspects<'a>(sessions: impl Iterator<Item = &'a Session>, waited_seconds: f64) -> String {
+    let ids: Vec<String> = sessions
+        .filter(|session| session.seconds >= waited_seconds && !session.is_waiting())
+        .take(SUSPECTS_MAX)
+        .map(|session| session.id.to_string())
+        .collect();
     match ids.is_empty() {
         true => String::new(),
         false => format!("possibly {}", ids.join(" or ")),

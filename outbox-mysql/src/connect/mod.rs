@@ -4,6 +4,7 @@ pub(crate) mod blockers;
 mod dialect;
 pub(crate) mod location;
 pub(crate) mod pool;
+pub(crate) mod process_list;
 pub(crate) mod replication;
 pub(crate) mod server;
 mod tls;

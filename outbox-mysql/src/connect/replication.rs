@@ -14,6 +14,7 @@ use sqlx::{Executor, MySqlConnection};
 
 use super::location::Location;
 use super::pool::Db;
+use super::process_list::{SESSIONS, Session};
 use super::server::Variables;
 use crate::error::{failed, is_outage};
 use crate::sql::row::Columns;
@@ -21,7 +22,7 @@ use crate::sql::{Sql, sql};
 
 /// Returns the threads that replicate to the server and from it, as the procedures' definer sees
 /// them.
-pub(crate) const THREADS: Sql = Sql::fixed("call outbox_replication()");
+const THREADS: Sql = Sql::fixed("call outbox_replication()");
 
 /// Returns whether `server` replicates a store that was not opened on it.
 ///
@@ -45,28 +46,41 @@ pub(crate) async fn is_replica(
     if let Some((_, running)) = optional::<(String, bool)>(connection, counter).await? {
         return Ok(running);
     }
-    let own_view = sql!(
-        "select count(*) from information_schema.processlist \
-          where user = 'system user' and command <> 'Daemon'"
-    );
-    Ok(optional(connection, own_view).await? == Some(true)
+    let sessions: Vec<Session> = available(connection, SESSIONS).await?;
+    Ok(sessions.iter().any(Session::is_replication_applier)
         || optional(connection, THREADS).await? == Some(true))
 }
 
-/// Returns `None` also if the schema or a privilege is missing.
+/// Counts the clients that read the binary log, as this login or the procedures' definer sees them.
+pub(crate) async fn readers(db: &mut Db) -> Result<u64, StoreError> {
+    let sessions: Vec<Session> = db.all(SESSIONS).await?;
+    let seen = sessions.iter().filter(|one| one.is_binary_log_reader());
+    // The procedure of a store from before schema 7 can fail, as `process_list` describes.
+    let (_, defined): (u64, u64) = db.one(THREADS).await.unwrap_or_default();
+    Ok(defined.max(seen.count() as u64))
+}
+
 async fn optional<T: Columns>(
     connection: &mut MySqlConnection,
     query: Sql,
 ) -> Result<Option<T>, StoreError> {
+    Ok(available(connection, query).await?.into_iter().next())
+}
+
+/// Returns no rows also if the schema or a privilege is missing.
+async fn available<T: Columns>(
+    connection: &mut MySqlConnection,
+    query: Sql,
+) -> Result<Vec<T>, StoreError> {
     match connection.fetch_all(query.into_query()).await {
-        Ok(rows) => rows.first().map(T::read).transpose(),
+        Ok(rows) => rows.iter().map(T::read).collect(),
         Err(error) if is_outage(&error) => Err(failed("set up the connection", error)),
-        Err(_) => Ok(None),
+        Err(_) => Ok(Vec::new()),
     }
 }
 
 /// Reports whether a failover can lose transactions whose messages were delivered. `replicas` is
-/// what [`THREADS`] returned.
+/// what [`readers`] returned.
 pub(crate) async fn failover_risk(
     db: &mut Db,
     variables: &Variables,

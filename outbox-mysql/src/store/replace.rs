@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use outbox_core::StoreError;
 
 use crate::connect::pool::{Db, Pool};
+use crate::connect::process_list::{SESSIONS, Session};
 use crate::sql::{Sql, sql};
 
 const CONTEXT: &str = "replace a procedure";
@@ -69,12 +70,11 @@ pub(super) async fn procedure(
 /// Returns when the session `id` waits for a metadata lock, or when that cannot be seen.
 async fn until_queued(db: &mut Db, id: u64) {
     let began = Instant::now();
-    let waits = sql!(
-        "select count(*) > 0 from information_schema.processlist \
-          where id = {id} and state like '%procedure metadata lock'",
-        id
-    );
-    while began.elapsed() < QUEUE_TIMEOUT && matches!(db.one(waits.clone()).await, Ok(false)) {
+    let is_queued = |one: &Session| one.id == id && one.state.ends_with("procedure metadata lock");
+    while began.elapsed() < QUEUE_TIMEOUT
+        && let Ok(sessions) = db.all::<Session>(SESSIONS).await
+        && !sessions.iter().any(is_queued)
+    {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -283,10 +283,10 @@ async fn deadlock_with_a_consumer(f: MySqlFixture) {
     }
     let consume = async {
         // `innodb_trx` is not refreshed while other tests poll it.
-        let waiting = "select count(*) from information_schema.processlist \
-             where db = database() and id <> connection_id() and time > 1 \
-               and info like '%outbox_inbox_deferred%'";
-        let waits = async || Ok(f.db.number(waiting).await > 0);
+        let is_waiting = |one: &outbox_tests::mysql::Session| {
+            one.is_here && one.seconds > 1 && one.statement.contains("outbox_inbox_deferred")
+        };
+        let waits = async || Ok(f.db.sessions(is_waiting).await > 0);
         let waited = until("the erasure waits", Duration::from_secs(60), waits).await;
         waited.expect("a lock wait");
         let delete = sqlx::raw_sql("delete from outbox_inbox_deferred");

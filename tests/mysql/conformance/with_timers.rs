@@ -92,14 +92,13 @@ impl HeldTimers for MySqlFixture {
     }
 
     async fn lock_waits(&self) -> i64 {
-        let waiting = format!(
-            "select count(*) from information_schema.processlist \
-              where db = '{}' and id <> connection_id() \
-                and (info like '%from outbox_timer where name = %for update' \
-                     or info like '%insert into outbox_strict_key%')",
-            self.db.name()
-        );
-        self.db.number(&waiting).await
+        let waiting = self.db.sessions(|one| {
+            let text = &one.statement;
+            let locks_timer =
+                text.contains("from outbox_timer where name = ") && text.ends_with("for update");
+            one.is_here && (locks_timer || text.contains("insert into outbox_strict_key"))
+        });
+        waiting.await
     }
 }
 

@@ -17,7 +17,8 @@ use sqlx::{Connection, Executor, MySqlConnection};
 use tokio::sync::Semaphore;
 
 use super::Connector;
-use super::server::{SERVER, SETTINGS};
+use super::process_list::{SESSIONS, Session};
+use super::server::SETTINGS;
 use crate::error::outage;
 use crate::limits::{
     CONNECT_TIMEOUT, CONNECTION_LIFETIME, REPLICA_CONNECTION_LIFETIME, WATCH_INTERVAL,
@@ -216,17 +217,17 @@ impl Pool {
 
     /// Returns the server at the store's address, and whether it runs a statement for `id`.
     async fn probe(&self, id: u64) -> Option<(String, bool)> {
-        let query = sql!(
-            "select {SERVER}, count(*) from information_schema.processlist \
-             where id = {id} and command <> 'Sleep'",
-            SERVER,
-            id
-        );
         let probe = async {
             let mut open = self.open().await.ok()?;
-            let row = open.connection.fetch_one(query.into_query()).await.ok()?;
+            let rows = open
+                .connection
+                .fetch_all(SESSIONS.into_query())
+                .await
+                .ok()?;
             let _ = open.connection.close().await;
-            Columns::read(&row).ok()
+            let mut sessions = rows.iter().filter_map(|row| Session::read(row).ok());
+            let is_running = sessions.any(|session| session.id == id && !session.is_idle());
+            Some((open.found.server.clone(), is_running))
         };
         tokio::time::timeout(WATCH_INTERVAL, probe).await.ok()?
     }
