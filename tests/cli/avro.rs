@@ -48,7 +48,7 @@ fn deserialized(broker: &str, registry: &Server, topic: &str, count: usize) -> V
     ran.ended_with(0).json()
 }
 
-/// Waits until the output of a command contains `text`.
+/// Waits until the output of a command contains `text`, wherever its lines break.
 #[track_caller]
 fn wait_for_output(place: &Place, arguments: &[&str], text: &str) {
     let mut last = String::new();
@@ -60,7 +60,8 @@ fn wait_for_output(place: &Place, arguments: &[&str], text: &str) {
             eprintln!("{arguments:?}: {output}");
             last = output;
         }
-        last.contains(text).then_some(())
+        let words: Vec<_> = last.split_whitespace().collect();
+        words.join(" ").contains(text).then_some(())
     });
 }
 
