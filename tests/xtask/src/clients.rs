@@ -6,8 +6,8 @@ use anyhow::Result;
 use outbox_test_servers::isolation::isolate;
 use outbox_test_servers::kafka;
 
-use crate::cargo::{build, root, step};
-use crate::setup;
+use crate::cargo::{root, step};
+use crate::{bench, setup};
 
 /// `cargo xtask bench clients`: starts Kafka, and runs `benchmark.py` with `arguments`.
 ///
@@ -15,8 +15,7 @@ use crate::setup;
 /// When something could not be started; `false` when the build or a measurement failed.
 pub fn bench(arguments: &[&str]) -> Result<bool> {
     setup::provide(&["librdkafka", "python", "node", "java", "go"])?;
-    let rust = ["build", "--release", "-p", "outbox-conformance"];
-    let Some(built) = build("build in release mode", &rust)? else {
+    let Some(built) = bench::build_release(&["conformance-bench"])? else {
         return Ok(false);
     };
     let kafka = kafka::start_with(&[])?;
