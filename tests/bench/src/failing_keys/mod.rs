@@ -6,7 +6,7 @@
 //! | phase | what happens beside the healthy traffic |
 //! |---|---|
 //! | `none` | Nothing. The baseline. |
-//! | `first_attempts` | One transaction enqueues a message for each failing key. |
+//! | `first_attempts` | One transaction enqueues a message for each failing key. Each gets 500. |
 //! | `retrying` | Those messages get 500, and come due again. |
 //! | `parked` | Each failing key has a parked message, and 50 more arrive a second. |
 //! | `slow` | Each 500 takes a second. |
@@ -82,8 +82,7 @@ async fn measure(run: Run, keys: usize) -> Result<Vec<Phase>> {
     };
     phases.scene.write_healthy().await?;
     phases.steady("none", 6).await?;
-    let burst = async |scene: &mut Scene| scene.burst(Kind::First).await;
-    phases.during("first_attempts", burst).await?;
+    phases.during("first_attempts", fail_once).await?;
     phases.steady("retrying", 6).await?;
 
     phases.scene.burst(Kind::Later).await?;
@@ -109,6 +108,14 @@ async fn measure(run: Run, keys: usize) -> Result<Vec<Phase>> {
     phases.steady("held", 4).await?;
     phases.scene.relay.stop()?;
     Ok(phases.done)
+}
+
+/// The relay may defer most of the burst untried. In a later phase, those messages would be first
+/// attempts, which share the healthy ones' queue.
+async fn fail_once(scene: &mut Scene) -> Result<()> {
+    scene.burst(Kind::First).await?;
+    let has_tried_all = |scene: &Scene| scene.receiver.state().tried.len() == scene.keys;
+    scene.until(has_tried_all).await
 }
 
 async fn recover(scene: &mut Scene) -> Result<()> {

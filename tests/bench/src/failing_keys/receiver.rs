@@ -33,6 +33,8 @@ pub struct State {
     pub has_recovered: bool,
     /// Requests for failing keys, accepted or not.
     pub retries: u64,
+    /// Failing keys that have had a request.
+    pub tried: HashSet<usize>,
     /// Failing keys whose first message was accepted, and those of which a later one was.
     pub firsts: HashSet<usize>,
     pub laters: HashSet<usize>,
@@ -80,6 +82,7 @@ impl State {
             return OK;
         }
         self.retries += 1;
+        self.tried.insert(number);
         match kind {
             Kind::Gone => return (StatusCode::GONE, Duration::ZERO),
             _ if !self.has_recovered => return (StatusCode::INTERNAL_SERVER_ERROR, self.delay),

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, bail};
 use tokio::task::JoinSet;
 
 use super::receiver::{Kind, Receiver};
@@ -135,8 +135,10 @@ impl Scene {
         if let Some(Ok(Err(error))) = self.tasks.try_join_next() {
             bail!(error);
         }
-        let is_in_time = began.elapsed() < TIMEOUT;
-        ensure!(is_in_time, "timed out:\n{}", self.relay.log_tail());
+        if began.elapsed() >= TIMEOUT {
+            let (tried, log) = (self.receiver.state().tried.len(), self.relay.log_tail());
+            bail!("timed out, with {tried} failing keys tried:\n{log}");
+        }
         tokio::time::sleep(Duration::from_millis(20)).await;
         Ok(())
     }
