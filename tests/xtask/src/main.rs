@@ -85,15 +85,15 @@ usage: cargo xtask test                  the core: the binary, PostgreSQL, SQLit
                                          hostile bytes for each fuzz target, 60 s unless told
        cargo xtask bench NAME [--json]   adapters, anti_join, backlog or failing-keys
        cargo xtask bench debezium [ROW]... [--loopback] [--ours] [--binary FILE] [--runs N]
-                                         beside Debezium: drain, exactly-once, latency, rare, write,
-                                         idle; --pooled, --baseline FILE and --loop add a side
+                                         beside Debezium: drain, exactly-once, latency, rare, write;
+                                         --pooled, --baseline FILE and --loop add a side
        cargo xtask bench mysql [ROW]...  on MySQL: drain, enqueue
        cargo xtask bench stores [ROW]... [--stores N]
                                          many databases on one relay
        cargo xtask bench clients [LANGUAGE]... [--runs N]
        cargo xtask bench handlers [ROW]... [--ours] [--smoke] [--runs N]
-                                         beside pg-boss and River: drain, batch, latency, million,
-                                         blocked, idle, transaction
+                                         beside pg-boss and River: drain, batch, latency, quiet,
+                                         transaction, calls, memory
        cargo xtask bench chart           draw docs/benchmarks.svg from docs/benchmarks.md
        cargo xtask api                   check the docs, and compare the Rust API with every release
        cargo xtask reference             write the generated pages in docs/reference

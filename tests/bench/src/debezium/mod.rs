@@ -11,7 +11,6 @@
 mod database;
 mod drain;
 pub mod figures;
-mod idle;
 mod latency;
 pub mod network;
 mod options;
@@ -87,9 +86,6 @@ pub async fn run(run: Run, arguments: &[String]) -> Result<Value> {
     }
     if options.has("rare") {
         result["rare"] = rare::run(&options, &servers).await.context("rare")?;
-    }
-    if options.has("idle") {
-        result["idle"] = idle::run(&options, &mut servers).await.context("idle")?;
     }
     Ok(result)
 }

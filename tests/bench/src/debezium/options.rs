@@ -11,7 +11,7 @@ use super::network::Layout;
 use crate::Run;
 use crate::rig::outbox;
 
-const ROWS: [&str; 6] = ["write", "drain", "exactly-once", "latency", "rare", "idle"];
+const ROWS: [&str; 5] = ["write", "drain", "exactly-once", "latency", "rare"];
 
 const USAGE: &str = "[ROW]… [--loopback] [--nodes N] [--topics N] [--partitions N] [--ours] \
                      [--pooled] [--loop] [--baseline FILE] [--linger MS] [--count N] [--copies N] \
