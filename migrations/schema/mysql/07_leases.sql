@@ -70,6 +70,7 @@ delimiter $$
 -- Returns one row: the threads that replicate to this server, and those that replicate from it. Both
 -- are 0 unless the definer has PROCESS.
 create procedure if not exists outbox_replication()
+comment 'revised'
 begin
     declare incoming, outgoing bigint;
     -- MySQL 9 fails while any session runs a statement with an emoji or a binary value.
