@@ -37,7 +37,8 @@ async fn python_applies_each_order_once() {
     let log = LogOptions::new(folder.path().join("log"));
     let broker = Broker::start(BrokerOptions::new(log, ([127, 0, 0, 1], 0).into())).await;
     let broker = broker.expect("the broker starts");
-    fill(&format!("log://{}", broker.local_addr())).await;
+    let url = format!("log://{}", broker.local_addr());
+    publish(&url, orders()).await;
     let role = format!("billing_{}", Uuid::now_v7().simple());
     let rights = std::fs::read_to_string(sources().join("consumer.sql")).expect("the file");
     let rights = sqlx::raw_sql(AssertSqlSafe(rights.replace("billing", &role)));
@@ -59,6 +60,8 @@ async fn python_applies_each_order_once() {
         .expect("in time");
     first.kill().await.expect("killed");
 
+    // The first may have applied every order. This record shows that the second is running.
+    publish(&url, vec![not_an_order()]).await;
     let second = consumer.spawn().expect("it starts again");
     let all = async || {
         let dead = count("select count(*) from outbox.inbox_dead").await;
@@ -82,12 +85,12 @@ async fn python_applies_each_order_once() {
     broker.stop().await;
 }
 
-/// Every order twice, as after a resend, and one record that is not an order.
-async fn fill(broker: &str) {
-    let broker = outbox_broker_adapters::connect(broker)
-        .await
-        .expect("it is there");
-    let placed = || ("ce_type".to_owned(), "order.placed".to_owned());
+fn placed() -> (String, String) {
+    ("ce_type".to_owned(), "order.placed".to_owned())
+}
+
+/// Every order twice, as after a resend.
+fn orders() -> Vec<Pending> {
     let order = |seq: i64, cents: i64| Pending {
         id: Uuid::from_u128(cents as u128 + 1),
         payload: format!(
@@ -99,20 +102,26 @@ async fn fill(broker: &str) {
         headers: Some(outbox_core::Headers::from([placed()]).into()),
         ..pending(seq, "orders", Some("ann"))
     };
-    let mut messages: Vec<_> = (1..=ORDERS).map(|n| order(n, n)).collect();
-    messages.extend((1..=ORDERS).map(|n| order(ORDERS + n, n)));
-    messages.push(Pending {
+    let first = (1..=ORDERS).map(|n| order(n, n));
+    let resent = (1..=ORDERS).map(|n| order(ORDERS + n, n));
+    first.chain(resent).collect()
+}
+
+fn not_an_order() -> Pending {
+    let trace = ("trace".to_owned(), "t-1".to_owned());
+    Pending {
         id: Uuid::from_u128(1),
         // Errors cite it, and PostgreSQL's text holds no NUL.
         payload: "no\0order".into(),
-        headers: Some(
-            [("trace".to_owned(), "t-1".to_owned()), placed()]
-                .into_iter()
-                .collect::<outbox_core::Headers>()
-                .into(),
-        ),
+        headers: Some(outbox_core::Headers::from([trace, placed()]).into()),
         ..pending(2 * ORDERS + 1, "orders", Some("ann"))
-    });
+    }
+}
+
+async fn publish(broker: &str, messages: Vec<Pending>) {
+    let broker = outbox_broker_adapters::connect(broker)
+        .await
+        .expect("it is there");
     let outcomes = broker.publish(&batch("orders", 1, messages)).await.outcomes;
     assert!(
         outcomes
