@@ -63,6 +63,21 @@ fn store_in_its_backoff_does_not_alert_on_a_broker_that_has_recovered() {
 }
 
 #[test]
+fn relays_that_start_together_hand_a_store_over_within_a_heartbeat() {
+    assert_eq!(violations(3_582_256_289), "");
+}
+
+#[test]
+fn relay_that_delivered_for_the_owner_hands_over_within_a_heartbeat() {
+    assert_eq!(violations(3_904_896_692), "");
+}
+
+#[test]
+fn owner_does_not_know_of_traffic_from_before_the_relays_met() {
+    assert_eq!(violations(415_190_037), "");
+}
+
+#[test]
 fn same_seed_gives_the_same_trace() {
     assert!(run(&Plan::sample()) == run(&Plan::sample()));
     repeat_seeds("stores::same_seed_gives_the_same_trace", 0, |seed| {

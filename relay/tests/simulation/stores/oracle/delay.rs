@@ -19,6 +19,8 @@ const SLOW_TURN: Millis = 3 * LEASE_TTL;
 const TAKEOVER: Millis = 3 * LEASE_TTL;
 /// The same after a relay has stopped and released its leases.
 const HANDOVER: Millis = 3_000;
+/// The interval at which a relay asks for leases.
+const HEARTBEAT: Millis = 900;
 /// The longest backoff after a broker's failure.
 const BACKOFF: Millis = 6_000;
 /// The timeout of a visit.
@@ -67,8 +69,9 @@ impl Judge<'_> {
             }
         }
         let waits = Spans::from_iter(waits);
+        let handover = self.handover(store, ready, sent);
         let is_within = |bound| {
-            let end_of = |start: Millis| start.max(ready + bound) + queue + DELIVERY;
+            let end_of = |start: Millis| start.max(ready + bound) + queue + handover + DELIVERY;
             sent <= waits.restarting(ready, end_of)
         };
         let text = || format!("route {route}: {message:?} sent at {sent}; queue: {queue} ms");
@@ -91,6 +94,19 @@ impl Judge<'_> {
         }
     }
 
+    /// Returns how long after `ready` a relay that had `store` open may have waited for its own next
+    /// heartbeat, to take the leases that another had released.
+    fn handover(&self, store: usize, ready: Millis, sent: Millis) -> Millis {
+        let connections = self.trace.connections.iter();
+        let wakes = connections.filter(|c| !c.is_visit && c.store == store);
+        let handed = wakes.clone().filter(|old| {
+            let mut open = wakes.clone().filter(|new| new.from < old.until);
+            old.until <= sent && open.any(|new| new.process != old.process && sent <= new.until)
+        });
+        let waits = handed.map(|old| (old.until + HEARTBEAT).saturating_sub(ready.max(old.until)));
+        waits.max().unwrap_or(0)
+    }
+
     /// Returns when the owner of `store` last sent a message, if that was in its latest wake before
     /// `at`.
     fn last_traffic(&self, store: usize, at: Millis) -> Option<Millis> {
@@ -106,7 +122,9 @@ impl Judge<'_> {
         let is_rung = |m: &Planned| {
             m.store == store && m.rings == Some(wake.process.relay) && before.contains(&m.ends)
         };
-        let is_owner = self.plan.relays == 1 || !self.plan.messages.iter().any(is_rung);
+        // Until relays that start together have met, each takes itself for the owner.
+        let has_met = wake.until >= LEASE_TTL;
+        let is_owner = self.plan.relays == 1 || has_met && !self.plan.messages.iter().any(is_rung);
         (is_owner && wake.process == last.process && wake.from <= last.from).then_some(last.from)
     }
 
