@@ -36,8 +36,16 @@ impl LongPoll {
         let ended = match self {
             Self::Unsupported => Ok(None),
             Self::Works => {
-                let mut newest = store.tables().newest_commit.subscribe();
-                let commit = newest.wait_for(|newest| *newest > after);
+                let committed = store.tables().committed.clone();
+                let commit = async {
+                    loop {
+                        let next = committed.notified();
+                        if store.tables().newest_commit > after {
+                            break;
+                        }
+                        next.await;
+                    }
+                };
                 let has_message = timeout(DURATION, commit).await.is_ok();
                 sleep(step / 2).await;
                 Ok(Some(has_message))

@@ -12,7 +12,7 @@ use outbox_core::{
     HeldTimer, KeyRef, Lease, LeaseRow, Maintained, Maintenance, Message, Pending, RelayReport,
     Request, RequestAction, Requested, Seq, Session, Store, StoreError, TopicPattern,
 };
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use super::long_poll::LongPoll;
 use super::session::MemorySession;
@@ -75,7 +75,9 @@ pub struct Tables {
     pub long_poll: LongPoll,
     pub long_polls: u64,
     pub long_polls_ended: u64,
-    pub newest_commit: watch::Sender<Seq>,
+    pub newest_commit: Seq,
+    /// Unlike a `watch`, it wakes its waiters in a fixed order, so that a seed repeats its run.
+    pub committed: Arc<Notify>,
     pub settles: u64,
     pub most_rows: usize,
     /// The arguments of each round of maintenance.
@@ -317,8 +319,8 @@ impl Tables {
         let slot = &mut self.log[seq as usize - 1];
         if let Slot::Open(message) = slot {
             *slot = Slot::Committed(pending(seq, message.clone(), now));
-            self.newest_commit
-                .send_modify(|newest| *newest = seq.max(*newest));
+            self.newest_commit = seq.max(self.newest_commit);
+            self.committed.notify_waiters();
         }
     }
 
