@@ -157,7 +157,7 @@ impl Delivery {
             self.notices.push(notice);
         }
         for (id, tally) in tallies {
-            self.target_answered(id, tally, &call, response.retry_after, now);
+            self.target_answered(id, tally, &call, response.retry_after, is_joined, now);
         }
         Ok(())
     }
@@ -316,6 +316,7 @@ impl Delivery {
         mut tally: Tally,
         call: &Call,
         asked: Option<Duration>,
+        is_joined: bool,
         now: Now,
     ) {
         let (took, asked) = (now.at - call.began, asked.filter(|_| tally.is_held));
@@ -338,8 +339,9 @@ impl Delivery {
         if fails {
             retry_at = self.back_off(failures, since, asked, now);
             let naming = &self.targets.naming;
-            if asked.is_none() && !naming.is_independent() && !naming.is_one() {
+            if asked.is_none() && !naming.is_independent() && !naming.is_one() && !is_joined {
                 // Other targets have waited for this call, which may take a fifth of their time.
+                // Of joined calls, another one may have been the slow one.
                 retry_at = retry_at.max(now.at + (took * 4).min(limits::HELD_RETRY_MAX));
             }
         }
