@@ -72,6 +72,8 @@ impl Failure {
             StoreError::Outage(_) => (AlertKind::Outage, AlertKind::Stopped),
             _ => (AlertKind::Stopped, AlertKind::Outage),
         };
+        // The attempt may have waited for its turn since before the server's outage.
+        let is_own = is_own && !store.server.is_down();
         if !self.has_lasted(after) || (kind == AlertKind::Outage && !is_own) {
             return;
         }

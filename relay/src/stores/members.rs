@@ -16,8 +16,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use outbox_core::Visitor;
 use outbox_core::fleet::{RelayConfig, Roster};
+use outbox_core::{Visit, Visitor};
 use tokio::time::{Instant, sleep_until};
 
 use super::set::{StoreHandle, lock};
@@ -62,6 +62,20 @@ impl Members {
             .iter()
             .filter(|relay| (weight(store, relay), *relay) > own);
         before.cloned().collect()
+    }
+
+    /// Returns the record of the relay that serves `store`, unless that is this one.
+    pub fn serving<'a>(&self, store: &str, visit: &'a Visit) -> Option<&'a Visitor> {
+        let (before_me, visitors) = (self.before_me(store), visit.visitors.iter());
+        let before = visitors.filter(|visitor| before_me.contains(&visitor.instance));
+        before.max_by_key(|visitor| (weight(store, &visitor.instance), &visitor.instance))
+    }
+
+    /// Returns whether another relay of the group delivers in this one's place.
+    fn has_stand_in(&self, store: &str, visit: &Visit) -> bool {
+        let mut leaders = visit.destinations.iter().flat_map(|found| &found.owner);
+        leaders.any(|leader| *leader != self.me && self.live().contains(leader))
+            && self.serving(store, visit).is_none()
     }
 
     /// Returns what the anchors last showed; `None` in a single run, which visits none.
@@ -140,6 +154,10 @@ impl Anchors {
                         let peer = visit.roster.as_ref().and_then(|all| all.relay(instance));
                         let known = live.entry(instance.clone()).or_default();
                         *known = known.take().or(peer.and_then(|peer| peer.config.clone()));
+                    }
+                    // The stand-in takes this visit for a request to hand the store over.
+                    if members.has_stand_in(&store.name, &visit) {
+                        store.nudge.notify_one();
                     }
                     anchors.push((store, visit.roster));
                 }

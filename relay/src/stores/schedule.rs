@@ -74,6 +74,8 @@ pub(super) struct Schedule {
     rank: usize,
     /// This relay owns the store, or those before it do not visit it.
     serves: bool,
+    /// Its last wake has delivered, and no other relay has asked for the store since it began.
+    is_relied_on: bool,
     /// When it last sent a message, or got a wake-up notification.
     active_at: Option<Instant>,
     /// Wakes in a row that have sent nothing.
@@ -92,6 +94,7 @@ impl Schedule {
             interval_max,
             rank: 0,
             serves: false,
+            is_relied_on: false,
             active_at: None,
             fruitless_wakes: 0,
             backoff_until: origin,
@@ -141,9 +144,10 @@ impl Schedule {
     }
 
     pub fn next(&mut self, now: Now, found: Found) -> Next {
+        let is_relied_on = std::mem::take(&mut self.is_relied_on);
         if !self.serves {
             // A relay that holds the leases finds the message by itself.
-            return match found.is_rung && found.has_work && !found.is_led {
+            return match (found.is_rung || is_relied_on) && found.has_work && !found.is_led {
                 true => Next::Work,
                 false => Next::Sleep,
             };
@@ -194,6 +198,12 @@ impl Schedule {
             let stopped = situation.stopped.len();
             self.back_off(now, stopped > 0 && stopped == situation.destinations.len());
         }
+    }
+
+    /// The wake has delivered, and has not handed the store over. So what the next visit finds is
+    /// this relay's to send, even if another one serves the store.
+    pub fn kept_the_store(&mut self) {
+        self.is_relied_on = true;
     }
 
     /// An outage ends without an operator, so it delays the next wake by at most one interval.

@@ -58,6 +58,8 @@ pub(super) struct Woken {
     pub situation: Situation,
     /// When it last sent a message.
     pub sent_at: Option<Instant>,
+    /// It has left the store to another relay, or can no longer use it.
+    pub is_unwanted: bool,
     /// For [`Purpose::Once`], if it is finished.
     pub drained: Option<Drained>,
 }
@@ -230,12 +232,13 @@ impl Wake<'_> {
         Ok(Woken {
             situation,
             sent_at: ending.sent_at,
+            is_unwanted: must_end.load(Ordering::Relaxed),
             drained,
         })
     }
 
-    /// Keeps this relay's record valid. Resolves when a relay that comes before it has visited the
-    /// store, and so waits for its leases, or when the store can no longer be used.
+    /// Keeps this relay's record valid. Resolves when another relay serves the store and has
+    /// visited it, and so waits for its leases, or when the store can no longer be used.
     async fn until_unwanted(&self, woke_at: Instant) {
         let Self { shared, store, .. } = *self;
         let mut visited_at = woke_at;
@@ -246,9 +249,8 @@ impl Wake<'_> {
                 () = store.server.witness.notified() => true,
                 () = sleep(shared.options.beat_interval()) => false,
             };
-            let before_me = shared.members.before_me(&store.name);
             if !is_witness
-                && before_me.is_empty()
+                && shared.members.before_me(&store.name).is_empty()
                 && visited_at.elapsed() < shared.many.visit_interval
             {
                 continue;
@@ -256,11 +258,8 @@ impl Wake<'_> {
             visited_at = Instant::now();
             match shared.visit(store, shared.validity()).await {
                 Ok(visit) => {
-                    let mut recent = visit
-                        .visitors
-                        .iter()
-                        .filter(|v| v.age < visited_at - woke_at);
-                    if recent.any(|visitor| before_me.contains(&visitor.instance)) {
+                    let serving = shared.members.serving(&store.name, &visit);
+                    if serving.is_some_and(|relay| relay.age < visited_at - woke_at) {
                         return;
                     }
                 }

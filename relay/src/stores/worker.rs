@@ -216,21 +216,20 @@ impl StoreWorker {
     }
 
     fn visited(&mut self, visit: &Visit) {
-        let before_me = self.shared.members.before_me(&self.store.name);
-        let is_attended = visit
-            .visitors
-            .iter()
-            .any(|v| before_me.contains(&v.instance));
-        self.schedule.visited(before_me.len(), is_attended);
+        let (members, name) = (&self.shared.members, &self.store.name);
+        let is_attended = members.serving(name, visit).is_some();
+        self.schedule
+            .visited(members.before_me(name).len(), is_attended);
         self.store.shown().is_served = self.schedule.serves();
+        // Before it stands down: a store that was failing has no record of the alert.
+        if self.failure.as_ref().is_some_and(|f| f.step == Step::Visit) {
+            Failure::end(&mut self.failure, (&self.scope.alerts, &self.store));
+        }
         if !self.schedule.serves() {
             return self.stand_down();
         }
         if let Some(roster) = &visit.roster {
             self.review(roster);
-        }
-        if self.failure.as_ref().is_some_and(|f| f.step == Step::Visit) {
-            Failure::end(&mut self.failure, (&self.scope.alerts, &self.store));
         }
         for found in &visit.destinations {
             let set = |name, value| {
@@ -321,6 +320,9 @@ impl StoreWorker {
         Failure::end(&mut self.failure, (&self.scope.alerts, &self.store));
         self.schedule
             .woke(self.now(), &woken.situation, woken.sent_at);
+        if woken.sent_at.is_some() && !woken.is_unwanted {
+            self.schedule.kept_the_store();
+        }
     }
 
     /// Returns the time of the next visit.

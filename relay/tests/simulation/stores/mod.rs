@@ -78,6 +78,31 @@ fn owner_does_not_know_of_traffic_from_before_the_relays_met() {
 }
 
 #[test]
+fn owner_takes_over_an_anchor_from_the_relay_that_delivers_for_it() {
+    assert_eq!(violations(2_155), "");
+}
+
+#[test]
+fn relay_that_delivers_for_the_owner_ignores_the_visit_of_a_backup() {
+    assert_eq!(violations(2_231), "");
+}
+
+#[test]
+fn wake_up_notification_counts_while_another_relay_closes_the_store() {
+    assert_eq!(violations(1_312), "");
+}
+
+#[test]
+fn relay_resolves_its_alert_on_a_store_that_it_leaves_to_the_owner() {
+    assert_eq!(violations(2_433), "");
+}
+
+#[test]
+fn visit_that_waited_for_its_turn_does_not_blame_a_store_for_its_server() {
+    assert_eq!(violations(21_307), "");
+}
+
+#[test]
 fn same_seed_gives_the_same_trace() {
     assert!(run(&Plan::sample()) == run(&Plan::sample()));
     repeat_seeds("stores::same_seed_gives_the_same_trace", 0, |seed| {

@@ -9,7 +9,7 @@ use crate::plan::{Millis, route_name};
 use crate::stores::plan::{
     Ailment, END, Incident, Kind, Mishap, VISIT_INTERVAL, server_name, store_name,
 };
-use crate::stores::world::Notice;
+use crate::stores::world::{Connection, Notice};
 
 /// A failure that lasts this long is alerted.
 const NOTICED: Millis = 6 * VISIT_INTERVAL;
@@ -142,7 +142,22 @@ impl<'a> Judge<'a> {
                 Kind::Relay(..) => notice.store.is_some() && notice.at < i.until + LATE,
                 _ => false,
             });
+            let is_left = is_left || self.has_moved(notice);
             self.require(is_left, Rule::UnresolvedAlert, || format!("{notice:?}"));
         }
+    }
+
+    /// Returns whether the store has moved after the wake that fired `notice`.
+    fn has_moved(&self, notice: &Notice) -> bool {
+        let connections = self.trace.connections.iter();
+        let mut wakes =
+            connections.filter(|c| !c.is_visit && notice.store == Some(store_name(c.store)));
+        let is_own = |wake: &Connection| wake.process == notice.process;
+        wakes
+            .clone()
+            .any(|c| is_own(c) && (c.from..=c.until).contains(&notice.at))
+            && wakes
+                .find(|c| notice.at < c.from)
+                .is_some_and(|c| !is_own(c))
     }
 }

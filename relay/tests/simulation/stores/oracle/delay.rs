@@ -123,7 +123,7 @@ impl Judge<'_> {
             m.store == store && m.rings == Some(wake.process.relay) && before.contains(&m.ends)
         };
         // Until relays that start together have met, each takes itself for the owner.
-        let has_met = wake.until >= LEASE_TTL;
+        let has_met = wake.until.max(last.from) >= LEASE_TTL;
         let is_owner = self.plan.relays == 1 || has_met && !self.plan.messages.iter().any(is_rung);
         (is_owner && wake.process == last.process && wake.from <= last.from).then_some(last.from)
     }
@@ -149,9 +149,11 @@ impl Judge<'_> {
             });
             let wakes = self.trace.connections.iter();
             let mut wakes = wakes.filter(|c| !c.is_visit && c.store == *other);
-            let first = wakes.clone().find(|c| from < c.until).map(|c| c.process);
-            let is_contested =
-                wakes.any(|c| c.from < until && from < c.until && Some(c.process) != first);
+            // A turn that began with a wait for another relay's leases is longer.
+            let is_contested = wakes.clone().find(|c| from < c.until).is_some_and(|first| {
+                let since = from.min(first.from);
+                wakes.any(|c| c.from < until && since < c.until && c.process != first.process)
+            });
             if is_slow || is_contested {
                 SLOW_TURN
             } else {
