@@ -58,7 +58,9 @@ impl Ledger<'_> {
                 Role::Neighbor => author.config.destination == SHOP,
                 Role::Canary if !self.is_deployed(&message.topic) => true,
                 // The topic was withdrawn before the operator had acted on the alert.
-                _ => !self.plan.catches_up && !last.topics.contains(&message.topic),
+                _ if !self.plan.catches_up => !last.topics.contains(&message.topic),
+                // It restarted after the topic was withdrawn, and ended before it could lead.
+                _ => !last.topics.contains(&message.topic) && self.was_too_late(message.replica),
             };
             let mut alerts = self.trace.alerts.iter();
             is_excluded && alerts.any(|(_, text)| text.contains(&message.topic))
@@ -66,6 +68,18 @@ impl Ledger<'_> {
         let mut all = self.trace.messages.iter();
         let lost = all.find(|message| !sent.contains(&message.seq) && !is_explained(message))?;
         Some(format!("{lost:?}"))
+    }
+
+    /// Returns whether a replica started after one without some of its topics, and never led.
+    fn was_too_late(&self, replica: usize) -> bool {
+        let author = &self.plan.replicas[replica];
+        let is_successor = |other: &Replica| {
+            (other.starts..other.ends).contains(&author.starts)
+                && other.role == Role::Deployed
+                && other.config.topics.len() < author.config.topics.len()
+        };
+        self.plan.replicas.iter().any(is_successor)
+            && self.trace.records.iter().all(|r| r.replica != replica)
     }
 
     fn misrouted(&self) -> Option<String> {

@@ -38,7 +38,15 @@ pub fn check(case: &Case, troubles: &Spans) {
 }
 
 fn outage_fires(case: &Case, call: &Call) {
-    let (since, at) = (call.end, call.end + OUTAGE_LAG);
+    let (since, mut at) = (call.end, call.end + OUTAGE_LAG);
+    // If calls go one at a time, a silent target adds one publish timeout.
+    if !case.plan.routes[case.route].is_independent {
+        let calls = case.history.calls.iter();
+        let mut silent = calls.filter(|other| other.has(|fate| fate == Fate::Abandoned));
+        if let Some(other) = silent.find(|other| since < other.end && other.start < at) {
+            at += other.end - other.start.max(since);
+        }
+    }
     let mut held = call
         .messages
         .iter()

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use outbox_core::{RequestAction, Seq};
 
 use super::{Case, Rule, is_final};
+use crate::plan::Incident;
 use crate::trace::{Call, Fate};
 
 pub fn check(case: &Case) {
@@ -54,5 +55,18 @@ fn may_repeat(case: &Case, first: &Call, second: &Call) -> bool {
         true => &case.interruptions,
         false => &case.failures,
     };
-    causes.touches(first.start, second.start)
+    causes.touches(first.start, second.start) || has_lapsed(case, first)
+}
+
+/// Returns whether the lease ran out after a failure of the store, before a heartbeat could renew it.
+fn has_lapsed(case: &Case, call: &Call) -> bool {
+    let mut sessions = case.history.sessions.iter();
+    let Some(term) = sessions.rfind(|term| term.epoch == call.epoch) else {
+        return false;
+    };
+    case.plan.incidents.iter().any(|&(at, incident)| {
+        matches!(incident, Incident::StoreDown(_))
+            && at <= call.start
+            && term.until <= case.plan.next_heartbeat(at)
+    })
 }

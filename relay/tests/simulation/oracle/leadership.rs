@@ -24,7 +24,10 @@ pub fn check(case: &Case) {
     let incidents = incidents.map(|(at, incident)| (*at, at + incident.duration()));
     let obstacles: Spans = incidents.chain(history.failures.clone()).collect();
     for (from, until) in vacancies(history) {
-        if until > obstacles.restarting(from, |start| start + TAKEOVER) {
+        // A session that has failed also waits for its calls in progress.
+        let in_progress = history.calls.iter().filter(|call| call.start <= from);
+        let ended = in_progress.map(|call| call.end).fold(from, Millis::max);
+        if until > obstacles.restarting(ended, |start| start + TAKEOVER) {
             case.report(
                 Rule::Leaderless,
                 format!("no leader from {from} to {until}"),

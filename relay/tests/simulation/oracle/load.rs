@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use outbox_core::RequestAction;
+
 use super::order::is_unblocked_retry;
 use super::{Case, Rule};
 use crate::plan::{Condition, Millis, Spell};
@@ -109,6 +111,7 @@ fn respects_retry_after(case: &Case, target: usize) {
         let mut later = case.calls_at(target, |_| true);
         if !case.interruptions.touches(call.end, until)
             && let Some(early) = later.find(|c| call.end < c.start && c.start < until)
+            && !is_hurried(case, early)
         {
             let text = format!(
                 "target {target} was called at {}, before {until}",
@@ -117,4 +120,16 @@ fn respects_retry_after(case: &Case, target: usize) {
             case.report(Rule::IgnoredRetryAfter, text);
         }
     }
+}
+
+/// Returns whether a resend has ended the wait for `call`. A session applies the requests from
+/// before its start one after the other, beside its first calls.
+fn is_hurried(case: &Case, call: &Call) -> bool {
+    const FIRST_CALLS: Millis = 1_000;
+    case.history.sessions.windows(2).any(|pair| {
+        let mut requests = case.history.requests.iter();
+        let waiting = pair[0].from..=pair[1].from;
+        (pair[1].from..pair[1].from + FIRST_CALLS).contains(&call.start)
+            && requests.any(|r| r.action == RequestAction::Resend && waiting.contains(&r.at))
+    })
 }
