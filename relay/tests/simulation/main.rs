@@ -18,6 +18,7 @@ mod pipelining;
 mod plan;
 mod probes;
 mod random;
+mod regressions;
 mod run;
 mod scenarios;
 mod session;

@@ -104,11 +104,6 @@ pub fn busy(seed: u64) -> Plan {
 }
 
 #[test]
-fn outage_beside_a_call_that_times_out_pauses_only_for_its_backoff() {
-    assert_eq!(violations(&busy(5_834)), "");
-}
-
-#[test]
 fn random_runs_keep_the_guarantees() {
     run_seeds(
         "pipelining::random_runs_keep_the_guarantees",

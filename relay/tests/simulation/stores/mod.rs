@@ -18,7 +18,7 @@ use crate::{repeat_seeds, run_seeds};
 /// Seeds of the core.
 const SEEDS: u64 = 4;
 
-fn violations(seed: u64) -> String {
+pub fn violations(seed: u64) -> String {
     let plan = Plan::draw(seed);
     let Some(trace) = without_panic(|| run(&plan)) else {
         return "  the run panicked\n".into();
@@ -50,56 +50,6 @@ fn print_run(seed: u64) {
 fn random_runs_keep_the_guarantees() {
     let test = "stores::random_runs_keep_the_guarantees";
     run_seeds(test, SEEDS, violations, print_run);
-}
-
-#[test]
-fn store_that_was_briefly_away_during_a_broker_s_outage_is_not_alerted() {
-    assert_eq!(violations(403_540_663), "");
-}
-
-#[test]
-fn store_in_its_backoff_does_not_alert_on_a_broker_that_has_recovered() {
-    assert_eq!(violations(181), "");
-}
-
-#[test]
-fn relays_that_start_together_hand_a_store_over_within_a_heartbeat() {
-    assert_eq!(violations(3_582_256_289), "");
-}
-
-#[test]
-fn relay_that_delivered_for_the_owner_hands_over_within_a_heartbeat() {
-    assert_eq!(violations(3_904_896_692), "");
-}
-
-#[test]
-fn owner_does_not_know_of_traffic_from_before_the_relays_met() {
-    assert_eq!(violations(415_190_037), "");
-}
-
-#[test]
-fn owner_takes_over_an_anchor_from_the_relay_that_delivers_for_it() {
-    assert_eq!(violations(2_155), "");
-}
-
-#[test]
-fn relay_that_delivers_for_the_owner_ignores_the_visit_of_a_backup() {
-    assert_eq!(violations(2_231), "");
-}
-
-#[test]
-fn wake_up_notification_counts_while_another_relay_closes_the_store() {
-    assert_eq!(violations(1_312), "");
-}
-
-#[test]
-fn relay_resolves_its_alert_on_a_store_that_it_leaves_to_the_owner() {
-    assert_eq!(violations(2_433), "");
-}
-
-#[test]
-fn visit_that_waited_for_its_turn_does_not_blame_a_store_for_its_server() {
-    assert_eq!(violations(21_307), "");
 }
 
 #[test]
