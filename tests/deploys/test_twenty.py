@@ -25,6 +25,22 @@ def roll(service, relays, before, after):
     return new
 
 
+def address(version):
+    return version.broker.partition("://")[2]
+
+
+def is_finished(outbox, version):
+    """Whether the consumer has committed every record of the version's broker."""
+
+    def describe(*what):
+        return outbox.run(*what, "--broker", address(version)).json
+
+    topics = [describe("topic", "describe", topic) for topic in version.topics]
+    ends = [partition["end"] for topic in topics for partition in topic["partitions"]]
+    offsets = describe("group", "describe", "billing")["offsets"]
+    return sum(ends) == sum(o["committed"] for o in offsets if o["topic"] in version.topics)
+
+
 def test_deploy_to_kafka_and_rollback_apply_every_message_once_and_in_order(service):
     service.lease_seconds = 5
     outbox, store, prefix = service.outbox, service.stores["a"], uuid.uuid4().hex[:8]
@@ -35,9 +51,8 @@ def test_deploy_to_kafka_and_rollback_apply_every_message_once_and_in_order(serv
     old = Version(f"log://127.0.0.1:{port}", (orders,))
     new = Version(variable("OUTBOX_TEST_KAFKA_URL"), (orders, refunds))
     for version in (old, new):
-        address = version.broker.partition("://")[2]
         for topic in version.topics:
-            outbox.run("topic", "create", topic, "--partitions", "2", "--broker", address)
+            outbox.run("topic", "create", topic, "--partitions", "2", "--broker", address(version))
 
     def consume(version):
         """Both share one inbox: what a killed leader had not settled takes both ways."""
@@ -46,6 +61,13 @@ def test_deploy_to_kafka_and_rollback_apply_every_message_once_and_in_order(serv
         command += [version.broker, "billing", f"{prefix}.*"]
         return service.launch(Process(outbox, f"consumer-{name}", command))
 
+    def follow(consumer, before, after):
+        """A key keeps its order only if the consumer finishes the former broker first."""
+        wait(f"the end of {before.broker}", lambda: is_finished(outbox, before), PATIENCE)
+        assert consumer.is_running()
+        consumer.stop()
+        return consume(after)
+
     def applied():
         return [int(as_text(p)) for (p,) in service.sql("select payload from effect order by n")]
 
@@ -53,7 +75,7 @@ def test_deploy_to_kafka_and_rollback_apply_every_message_once_and_in_order(serv
         wanted = set(range(len(service.commits)))
         wait(f"{len(wanted)} effects", lambda: wanted <= set(applied()), PATIENCE)
 
-    consumers = [consume(old), consume(new)]
+    consumer = consume(old)
     relays, topics = [service.spawn(old) for _ in range(REPLICAS)], [orders]
     with service.traffic(topics):
         for relay in relays:
@@ -61,12 +83,14 @@ def test_deploy_to_kafka_and_rollback_apply_every_message_once_and_in_order(serv
         await_applied()
         topics.append(refunds)
         relays = roll(service, relays, old, new)
+        consumer = follow(consumer, old, new)
         await_applied()
         topics.remove(refunds)
         relays = roll(service, relays, new, old)
+        consumer = follow(consumer, new, old)
         await_applied()
     await_applied()
 
-    assert all(process.is_running() for process in consumers + relays)
+    assert all(process.is_running() for process in [consumer, *relays])
     service.assert_exact(applied())
     assert f"were sent to {new.broker}" in service.status()
