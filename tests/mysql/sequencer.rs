@@ -1,6 +1,6 @@
 //! Committed rows get seqs in order, whatever other writers do.
 
-use outbox_core::{Admin, Session, Store};
+use outbox_core::{Admin, PageLimit, Session, Store};
 use outbox_tests::condition::until;
 use outbox_tests::conformance::Fixture;
 use outbox_tests::conformance::stage::*;
@@ -16,6 +16,7 @@ on_each_server! {
     sweep_delivers_a_row_that_was_passed,
     truncated_message_table_loses_no_new_message,
     two_sequencers_give_each_row_one_seq,
+    round_that_waits_for_a_new_topic_delivers_it,
     retention_deletes_beside_an_open_writer,
 }
 
@@ -187,6 +188,37 @@ async fn two_sequencers_give_each_row_one_seq(flavor: Flavor) {
             (0..EACH).map(|n| n.to_string()).collect::<Vec<_>>()
         );
     }
+}
+
+/// The round reads the head before the change commits, and gives its seq afterwards.
+async fn round_that_waits_for_a_new_topic_delivers_it(flavor: Flavor) {
+    let f = MySqlFixture::new(flavor).await;
+    let before = [destination("d", &["old"])];
+    f.store.declare(&before).await.expect("declare");
+    let mut session = lead(&f.store, "d", "first").await;
+    let reaches = async |statement: &str| {
+        let waits = until(statement, TIMEOUT, async || {
+            let found = (f.db).sessions(|one| one.is_here && one.statement.contains(statement));
+            Ok(found.await == 1)
+        });
+        waits.await.expect("in time");
+    };
+    let mut blocker = f.db.pool().begin().await.expect("begin");
+    let lock = "select id from outbox_route for update";
+    blocker.execute(lock).await.expect("lock");
+    let after = [destination("d", &["old", "new"])];
+    let (declared, page) = tokio::join!(f.store.declare(&after), async {
+        reaches("outbox_route").await;
+        f.enqueue(messages("new", 1)).await.expect("enqueue");
+        let release = async {
+            reaches("into found_version").await;
+            blocker.commit().await.expect("commit");
+        };
+        tokio::join!(session.page(PageLimit::default()), release).0
+    });
+    declared.expect("declare");
+    let page = page.expect("page");
+    assert_eq!((page.through, page.messages.len()), (1, 1));
 }
 
 /// Retention neither waits for the writer's row, nor deletes it, nor keeps empty runs.

@@ -179,7 +179,8 @@ impl Head {
         };
         let call = sql!(
             "call outbox_advance({version}, {last_run}, {released}, {runs}, {newest}, {last_seq}, \
-             {high}, {high_id}, {gaps}, {closed}, {opened})",
+             {high}, {high_id}, {gaps}, {closed}, {opened}); \
+             select routes_version from outbox_head where one = 1",
             version = self.version,
             last_run = self.last_run,
             released = Sql::numbers(&change.released),
@@ -192,8 +193,18 @@ impl Head {
             closed,
             opened = Sql::numbers(&opened)
         );
-        let written = db.one(call).await?;
+        let (mut written, mut routes_version) = (false, Vec::new());
+        db.each(call, |result, row| {
+            match result {
+                0 => written = get(row, 0)?,
+                _ => routes_version = get(row, 0)?,
+            }
+            Ok(ControlFlow::Continue(()))
+        })
+        .await?;
         if written {
+            // Routes that changed since this head was read apply to the new seqs.
+            self.routes_version = routes_version;
             (self.last_seq, self.unsequenced, self.spilled) = (last_seq, left, spilled);
             self.version += 1;
         }
