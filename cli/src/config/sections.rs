@@ -100,6 +100,7 @@ pub struct RelaySettings {
     pub allow_remote: bool,
     /// Other relays take over after this long without a heartbeat: `200ms` to `10m`. Give all
     /// relays of a store the same value. At `10m`, an idle relay sends a heartbeat every 200 s.
+    /// With several stores and the default, a takeover takes up to 15 s.
     ///
     /// On MySQL, raise it if a relay with little CPU time sends messages near 16 MiB, because they
     /// can delay its heartbeat.
