@@ -69,7 +69,8 @@ def test_running_consumers_move_to_kafka(
     first_change, _, second_change = blocks(PAGE, "diff")
     relay = spawn(binary, "relay", **variables)
     billing, mail = start(db, "inbox:"), start(other_db, "inbox:")
-    with contextlib.closing(Traffic(db, topic, seed=1)) as traffic:
+    # Each step waits for both consumers to apply the whole backlog.
+    with contextlib.closing(Traffic(db, topic, seed=1, backlog_max=20)) as traffic:
         # This key has messages in the queue throughout, and later ones in Kafka.
         enqueue_stuck(0)
         enqueue_stuck(1)

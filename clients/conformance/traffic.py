@@ -21,9 +21,12 @@ DISCONNECTED = (psycopg.OperationalError, pymysql.OperationalError, pymysql.Inte
 class Traffic:
     """A tenth of its transactions roll back, and a twentieth of its messages fail once."""
 
-    def __init__(self, db: Queries, topic: str, seed: int, **behavior: str) -> None:
+    def __init__(
+        self, db: Queries, topic: str, seed: int, backlog_max: int = BACKLOG_MAX, **behavior: str
+    ) -> None:
         db.execute("create table ledger (its_key text not null, n integer not null)")
         self.db, self.topic, self.behavior = db, topic, behavior
+        self.backlog_max = backlog_max
         self.chance = random.Random(seed)
         self.numbers = itertools.count()
         self.confirmed: list[int] = []
@@ -37,7 +40,7 @@ class Traffic:
                 session = self.db.session()
                 with contextlib.closing(session.connection):
                     while not self.stopped.wait(0.02):
-                        if len(self.confirmed) - session.applied() < BACKLOG_MAX:
+                        if len(self.confirmed) - session.applied() < self.backlog_max:
                             self.write(session)
 
     def write(self, session: Queries) -> None:
