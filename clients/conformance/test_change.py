@@ -124,15 +124,20 @@ def test_deleted_topic_is_named_and_stops_no_other(
     until_applied(db, consumer, "deleted")
     consumer.until(lambda: not other_topic.unacknowledged(db.name), "it has committed")
     consumer.until(lambda: health(consumer) == "running", "it is healthy")
-    mentions = consumer.output().count(other_topic.source)
+    mentions = warnings_about(other_topic, consumer)
     other_topic.delete()
     expect_absence_and_return(db, consumer, broker, other_topic, mentions)
+
+
+def warnings_about(topic: Kafka, consumer: Process) -> int:
+    """Counts the package's own warnings. Its Kafka client can name the topic sooner."""
+    return sum(topic.source in line and "Hint" in line for line in consumer.output().splitlines())
 
 
 def expect_absence_and_return(
     db: Db, consumer: Process, present: Kafka, absent: Kafka, mentions: int
 ) -> None:
-    consumer.until(lambda: consumer.output().count(absent.source) > mentions, "it names the topic")
+    consumer.until(lambda: warnings_about(absent, consumer) > mentions, "it names the topic")
     consumer.until(lambda: health(consumer) not in (None, "running"), "it is not healthy")
     present.publish([record("present", 0)])
     until_applied(db, consumer, "present")
