@@ -1,7 +1,7 @@
 # The program of `cargo xtask dist`, and nothing else. docs/guides/install.md says how the image is built and run.
 
 # On an older system than most machines have, so that the archive, too, runs on them.
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /src
 COPY . .
 # The engine is not sent the history, from which `outbox --version` would know it.

@@ -16,7 +16,7 @@ defaults:
     shell: bash
 
 env:
-  RUSTUP_TOOLCHAIN: 1.95.0
+  RUSTUP_TOOLCHAIN: 1.100.1
 
 jobs:
   notes:
@@ -52,11 +52,11 @@ jobs:
         include:
           - name: linux-x86_64
             runner: ubuntu-24.04
-            container: rust:1.95-bookworm
+            container: rust:1.100-bookworm
             artifacts: archive deb cli-wheel
           - name: linux-aarch64
             runner: ubuntu-24.04-arm
-            container: rust:1.95-bookworm
+            container: rust:1.100-bookworm
             artifacts: archive deb cli-wheel
           - name: packages
             runner: ubuntu-24.04
@@ -74,6 +74,17 @@ jobs:
           apt-get update
           apt-get install --yes --no-install-recommends dpkg-dev python3-venv
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/setup-python@v6
+        if: matrix.name == 'packages'
+      - uses: actions/setup-node@v6
+        if: matrix.name == 'packages'
+        with:
+          node-version: 26
+      - uses: actions/setup-java@v5
+        if: matrix.name == 'packages'
+        with:
+          distribution: temurin
+          java-version: 25
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --no-self-update
       - run: cargo fetch --locked
       - run: cargo xtask dist ${{ matrix.artifacts }}

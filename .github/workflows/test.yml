@@ -23,7 +23,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # Tests kill servers, whose children something must collect.
       options: --init --shm-size 8g
     steps:
@@ -32,14 +32,23 @@ jobs:
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup component add clippy rustfmt
-      # Debian's Go and Node.js are too old for the packages.
+      # Debian's Python, Go, Node.js and Java are too old for the packages.
+      - uses: astral-sh/setup-uv@v7
+      - run: uv python install --default && uv python dir --bin >> "$GITHUB_PATH"
       - uses: actions/setup-go@v6
         if: matrix.suite == 'script-lints'
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           cache: false
       - uses: actions/setup-node@v6
         if: matrix.suite == 'script-lints'
         with:
-          node-version: 20
+          node-version: 26
+      - uses: actions/setup-java@v5
+        if: matrix.suite == 'script-lints'
+        with:
+          distribution: temurin
+          java-version: 25
+      - run: apt-get update && apt-get install --yes --no-install-recommends maven
+        if: matrix.suite == 'script-lints'
       - run: cargo xtask test ${{ matrix.suite }}

@@ -73,11 +73,9 @@ def test_package_passes_the_tests_of_a_release(package: Path, release: str, tree
 def test_crate_passes_the_tests_of_a_release(tree: Path) -> None:
     # With a copy of this build and the runner's packages, Cargo reuses the dependencies.
     built, target = Path(variable("OUTBOX_TEST_BINARY")).parent, tree / "target"
-    (target / "debug/deps").mkdir(parents=True)
-    run("cp", "-a", built / "build", built / ".fingerprint", target / "debug")
-    for file in (built / "deps").glob("*.*"):
-        if not re.match("(lib)?(outbox|commitsend)", file.name):
-            shutil.copy2(file, target / "debug/deps")
+    (target / "debug/build").mkdir(parents=True)
+    libraries = [at for at in built.glob("build/*") if not re.match("outbox|commitsend", at.name)]
+    run("cp", "-a", *libraries, target / "debug/build")
     (target / "servers").symlink_to(built.parent / "servers")
     variables = {"CARGO_TARGET_DIR": str(target), "CARGO_INCREMENTAL": "0"}
     if os.system("pkg-config --exists openssl") == 0:

@@ -8,6 +8,7 @@ pub fn ensure_crypto_provider() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
         // An error means that the application has already chosen a provider.
+        #[allow(deprecated, reason = "ring is our one crypto library")]
         let _ = rustls::crypto::ring::default_provider().install_default();
     });
 }

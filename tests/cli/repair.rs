@@ -287,7 +287,7 @@ fn answer(stream: TcpStream, left: &AtomicUsize) -> std::io::Result<()> {
     let takes = |left: usize| left.checked_sub(1);
     let taken = !is_message
         || left
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, takes)
+            .try_update(Ordering::SeqCst, Ordering::SeqCst, takes)
             .is_ok();
     let status = if taken {
         "204 No Content"

@@ -13,20 +13,10 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// How long a package manager may take: it downloads.
 const INSTALL_PATIENCE: Duration = Duration::from_secs(600);
 
-/// `target/debug`: this test's binary is in its folder `deps`.
-fn profile_dir() -> PathBuf {
-    let own = std::env::current_exe().expect("its own path");
-    own.ancestors()
-        .nth(2)
-        .expect("target/debug/deps/…")
-        .to_owned()
-}
-
 /// A folder under `target` that is kept from run to run, for what package managers bring.
 pub fn kept_dir(name: &str) -> PathBuf {
-    let target = profile_dir()
-        .parent()
-        .expect("it has one")
+    let target = outbox_test_servers::downloads::target_folder()
+        .expect("Cargo's target folder")
         .join("examples-setup");
     let dir = target.join(name);
     std::fs::create_dir_all(&dir).expect("a folder");

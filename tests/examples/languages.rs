@@ -24,10 +24,10 @@ pub async fn python(script: &str) -> Command {
     let install = async || {
         let folder = kept_dir("python");
         let python = folder.join("bin/python");
-        let cure = "install Python 3.9 or newer with its venv module (Debian: python3-venv)";
+        let cure = "install Python 3.15 or newer with its venv module";
         let mut venv = tool("python3", cure);
         venv.args(["-m", "venv"]).arg(&folder);
-        let what = "make a Python environment (Debian: install python3-venv)";
+        let what = "make a Python environment";
         install(venv, what).await;
         let mut pip = Command::new(&python);
         let quietly = ["--quiet", "--disable-pip-version-check", "-r"];

@@ -108,7 +108,7 @@ fn suite() -> PathBuf {
         run(
             &mut go,
             "build franz-go's tests",
-            "install Go 1.26 or newer",
+            "install Go 1.27 or newer",
         )
     });
     folder.expect("franz-go's tests").join("suite")

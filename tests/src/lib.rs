@@ -22,6 +22,9 @@ pub mod postgres;
 pub mod seed;
 
 pub use outbox_test_servers as servers;
+// Only tests use it, but a dev-dependency cannot be optional.
+#[cfg(feature = "brokers")]
+use outbox_zookeeper as _;
 
 use std::path::PathBuf;
 
@@ -46,9 +49,7 @@ pub fn destination(name: &str, start: Start) -> Destination {
 /// # Panics
 /// When it was not built.
 pub fn example(name: &str) -> PathBuf {
-    let own = std::env::current_exe().expect("its own path");
-    // A test is in `target/debug/deps`, an example in `target/debug/examples`.
-    let profile = own.ancestors().nth(2).expect("a folder of cargo");
+    let profile = outbox_test_servers::downloads::profile_folder().expect("a folder of Cargo");
     let example = profile.join("examples").join(name);
     assert!(
         example.is_file(),

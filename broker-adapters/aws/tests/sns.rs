@@ -81,6 +81,7 @@ impl Stand for Moto {
         let ca = self.folder.join(format!("{host}.pem"));
         std::fs::write(&ca, own.cert.pem()).expect("written");
         let key = PrivatePkcs8KeyDer::from(own.signing_key.serialize_der());
+        #[allow(deprecated, reason = "ring is our one crypto library")]
         let ring = Arc::new(rustls::crypto::ring::default_provider());
         let config =
             ServerConfig::builder_with_provider(ring).with_safe_default_protocol_versions();

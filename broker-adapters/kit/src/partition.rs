@@ -13,14 +13,13 @@ pub fn murmur2(data: &[u8]) -> u32 {
     const SEED: u32 = 0x9747_b28c;
     const M: u32 = 0x5bd1_e995;
     let mut h = SEED ^ data.len() as u32;
-    let mut words = data.chunks_exact(4);
-    for word in &mut words {
-        let mut k = u32::from_le_bytes([word[0], word[1], word[2], word[3]]);
+    let (words, tail) = data.as_chunks();
+    for &word in words {
+        let mut k = u32::from_le_bytes(word);
         k = k.wrapping_mul(M);
         k ^= k >> 24;
         h = h.wrapping_mul(M) ^ k.wrapping_mul(M);
     }
-    let tail = words.remainder();
     if !tail.is_empty() {
         for (i, &byte) in tail.iter().enumerate() {
             h ^= u32::from(byte) << (8 * i);

@@ -98,6 +98,7 @@ impl Tls {
     /// # Errors
     /// When a file cannot be used.
     pub fn client_config(&self) -> Result<ClientConfig, ConnectError> {
+        #[allow(deprecated, reason = "ring is our one crypto library")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let local = |error: rustls::Error| ConnectError::Local(Box::new(error));
         let config = ClientConfig::builder_with_provider(provider)

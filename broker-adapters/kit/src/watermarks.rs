@@ -145,8 +145,8 @@ impl Place {
         }
         if self.spans.len() > SPANS_MAX {
             let (older, newer) = self.spans.split_at(SPANS_MAX / 2);
-            let merge = |pair: &[(i64, DateTime<Utc>)]| (pair[1].0, pair[0].1.min(pair[1].1));
-            let merged = older.chunks_exact(2).map(merge);
+            let merge = |pair: &[(i64, DateTime<Utc>); 2]| (pair[1].0, pair[0].1.min(pair[1].1));
+            let merged = older.as_chunks().0.iter().map(merge);
             self.spans = merged.chain(newer.iter().copied()).collect();
         }
     }

@@ -130,7 +130,7 @@ async fn forward(
         let mut response = frame(&mut server).await?;
         if request[4..6] == [0, 18] {
             // ApiVersions 0 lists key, lowest and highest version.
-            for api in response[14..].chunks_exact_mut(6) {
+            for api in response[14..].as_chunks_mut::<6>().0 {
                 match api[..2] {
                     [0, 1] => api[5] = 12,
                     [0, 29] => api[0] = 0x7f,

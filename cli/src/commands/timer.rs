@@ -162,10 +162,7 @@ fn human_shown(shown: &Shown) -> String {
         ("due", Some(due(timer))),
         ("repeats", timer.cron.as_ref().map(|_| repeats(timer))),
         ("cannot fire", timer.problem.clone()),
-        (
-            "id",
-            Some(timer.id.to_string()).filter(|_| timer.cron.is_none()),
-        ),
+        ("id", timer.cron.is_none().then(|| timer.id.to_string())),
         ("topic", Some(timer.topic.clone())),
         ("key", timer.key.clone()),
         ("content type", Some(shown.content_type.clone())),

@@ -131,6 +131,10 @@ pub(super) async fn attempt<I: Inbox>(
     Attempt::Failed(failed)
 }
 
+#[expect(
+    clippy::result_large_err,
+    reason = "it is moved once, into an `Attempt`"
+)]
 pub(super) async fn commit<I: Inbox>(
     state: &State<I>,
     tx: I::Tx,

@@ -106,7 +106,7 @@ impl<I: Inbox> Queue<I> {
             Err(error) => return self.outages.wait(INBOX, error).await.map(|()| now),
         };
         self.outages.end(INBOX);
-        let lease = Some(process.lease.renew(now)).filter(|_| !state.settings.transactional);
+        let lease = (!state.settings.transactional).then_some(process.lease.renew(now));
         let (count, now) = (rows.len(), Instant::now());
         self.add(rows, lease);
         process.polled.notify_one();

@@ -19,6 +19,7 @@ type Tx = sqlx::Transaction<'static, sqlx::Postgres>;
 #[tokio::main]
 async fn main() -> Result<()> {
     tracing_subscriber::fmt().init();
+    #[allow(deprecated, reason = "sqlx uses ring too")]
     rustls::crypto::ring::default_provider()
         .install_default()
         .ok();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ResolvesClientCert, WebPkiServerVerifier, verify_server_name};
-use rustls::crypto::ring::{default_provider, sign};
+use rustls::crypto::ring::{self, sign};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
 use rustls::pki_types::{
     CertificateDer, PrivateKeyDer, ServerName, SubjectPublicKeyInfoDer, UnixTime,
@@ -85,7 +85,8 @@ impl Verifier {
             chain: None,
             pinned: Vec::new(),
             checks_name: false,
-            algorithms: default_provider().signature_verification_algorithms,
+            #[allow(deprecated, reason = "ring is our one crypto library")]
+            algorithms: ring::default_provider().signature_verification_algorithms,
         }
     }
 

@@ -96,7 +96,7 @@ impl ConsumerStatus {
         Self {
             consumer: name,
             behind_seconds: behind_seconds.and_then(whole),
-            silent_seconds: Some(silent_seconds as u64).filter(|_| silent_seconds > SILENT_SECONDS),
+            silent_seconds: (silent_seconds > SILENT_SECONDS).then_some(silent_seconds as u64),
             ..Self::default()
         }
     }

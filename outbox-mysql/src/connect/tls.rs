@@ -108,6 +108,7 @@ impl Tls {
 
     /// Reads the files, which may have been rotated. It blocks.
     pub fn client_config(&self) -> Result<ClientConfig, String> {
+        #[allow(deprecated, reason = "ring is our one crypto library")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let versions = match self.versions.is_empty() {
             true => rustls::DEFAULT_VERSIONS,
@@ -142,6 +143,7 @@ impl Tls {
         if !self.has_ca() {
             roots.add_parsable_certificates(system_certificates());
         }
+        #[allow(deprecated, reason = "ring is our one crypto library")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let mut chain = WebPkiServerVerifier::builder_with_provider(roots.into(), provider);
         if let Some(file) = &self.revocations {

@@ -67,7 +67,7 @@ fn backlog_of_an_unhealthy_target_takes_bounded_memory_and_records() {
     for condition in [Condition::Down, Condition::Silent, Condition::Unreachable] {
         let mut plan = two_targets(Some(condition), true);
         plan.page.rows = 64;
-        plan.spells[0].target = Some(0).filter(|_| condition != Condition::Unreachable);
+        plan.spells[0].target = (condition != Condition::Unreachable).then_some(0);
         // One key has enough messages for a marker, and the other messages have a key each.
         let backlog = (0..2_400).map(|n| Planned::good(3_000, 0, if n % 4 > 0 { 0 } else { n }));
         plan.messages.extend(backlog);

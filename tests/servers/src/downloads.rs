@@ -101,26 +101,27 @@ pub(crate) fn python(name: &str, packages: &[&str]) -> Result<PathBuf> {
     })
 }
 
+/// The folder of the running program's profile, such as `target/debug`.
+///
+/// # Errors
+/// When that program lies elsewhere.
+pub fn profile_folder() -> Result<PathBuf> {
+    let own = std::env::current_exe().context("failed to find the running program")?;
+    // The depth of a test's executable differs between versions of Cargo.
+    own.ancestors()
+        .find(|folder| folder.join(".cargo-lock").exists())
+        .map(Path::to_owned)
+        .with_context(|| format!("{} is not in cargo's target folder", own.display()))
+}
+
 /// Cargo's target folder, which holds the program that runs.
 ///
 /// # Errors
 /// When that program lies elsewhere.
 pub fn target_folder() -> Result<PathBuf> {
-    let own = std::env::current_exe().context("failed to find the running program")?;
-    // Cargo puts the tag only into a folder that it has made itself, and not into a volume that was mounted there.
-    let tagged = own
-        .ancestors()
-        .find(|folder| folder.join("CACHEDIR.TAG").exists());
-    let built = || {
-        let mut ancestors = own.ancestors();
-        ancestors
-            .find(|folder| folder.join(".fingerprint").exists())?
-            .parent()
-    };
-    tagged
-        .or_else(built)
-        .map(Path::to_owned)
-        .with_context(|| format!("{} is not in cargo's target folder", own.display()))
+    let mut folder = profile_folder()?;
+    folder.pop();
+    Ok(folder)
 }
 
 /// Runs a tool to its end. `purpose` completes "failed to …", and `cure` says what to install when the tool

@@ -17,8 +17,7 @@ pub(crate) const JVM: [&str; 5] = [
 ];
 
 /// The hint for a missing tool.
-pub(crate) const CURE: &str =
-    "install Java 17 or newer and Maven (Debian: default-jdk-headless and maven)";
+pub(crate) const CURE: &str = "install Java 25 or newer and Maven";
 
 /// A folder with all jars of one server.
 #[derive(Clone, Debug)]

@@ -353,7 +353,7 @@ fn formatted() -> Result<PathBuf> {
         run(
             &mut tool,
             "format Kafka's data folder",
-            "install Java 17 or newer",
+            "install Java 25 or newer",
         )
     })
 }

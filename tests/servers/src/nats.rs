@@ -143,7 +143,7 @@ fn built(name: &str, flags: &[&str]) -> Result<Command> {
     let folder = keep(name, versions::NATS, |folder| {
         let mut go = go("install")?;
         go.args(flags).arg(versions::NATS).env("GOBIN", folder);
-        run(&mut go, "build the NATS server", "install Go 1.26 or newer")
+        run(&mut go, "build the NATS server", "install Go 1.27 or newer")
     });
     let mut command = Command::new(folder.context("NATS cannot be had")?.join("nats-server"));
     command.args(["-c", "nats.conf"]);

@@ -37,7 +37,7 @@ pub fn start() -> Result<Server> {
         run(
             &mut go,
             "build the Pub/Sub server",
-            "install Go 1.26 or newer",
+            "install Go 1.27 or newer",
         )
     })?;
     let mut server = Server::empty("pubsub", GRPC)?;

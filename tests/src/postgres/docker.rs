@@ -153,8 +153,9 @@ impl Container {
     pub(super) async fn start_again(&self) -> Result<()> {
         let docker = Docker::connect_with_defaults()?;
         let id = self.container.id();
-        Ok(docker
+        docker
             .start_container(id, None::<StartContainerOptions>)
-            .await?)
+            .await?;
+        Ok(())
     }
 }

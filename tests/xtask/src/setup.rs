@@ -18,7 +18,7 @@ pub struct Need {
     used_by: &'static str,
     /// A command that succeeds when it is there.
     probe: &'static [&'static str],
-    /// Debian's packages that bring it.
+    /// Debian's packages that bring it, or none if they are too old.
     packages: &'static [&'static str],
 }
 
@@ -71,15 +71,23 @@ const NEEDS: [Need; 18] = [
     },
     Need {
         name: "python",
-        used_by: "the tests in Python",
-        probe: &["python3", "-c", "import venv, ensurepip"],
-        packages: &["python3", "python3-venv"],
+        used_by: "the tests in Python 3.15 or newer, with its venv module",
+        probe: &[
+            "python3",
+            "-c",
+            "import ensurepip, sys; sys.exit(sys.version_info < (3, 15))",
+        ],
+        packages: &[],
     },
     Need {
         name: "node",
-        used_by: "the Node example and KafkaJS",
-        probe: &["npm", "--version"],
-        packages: &["nodejs", "npm"],
+        used_by: "the tests on Node.js 26 or newer, with npm",
+        probe: &[
+            "sh",
+            "-c",
+            "npm --version && node --version | grep -E '^v(2[6-9]|[3-9][0-9])'",
+        ],
+        packages: &[],
     },
     Need {
         name: "kcat",
@@ -95,9 +103,13 @@ const NEEDS: [Need; 18] = [
     },
     Need {
         name: "java",
-        used_by: "Apache's Kafka clients, and servers written in Java",
-        probe: &["mvn", "-version"],
-        packages: &["default-jdk-headless", "maven"],
+        used_by: "the tests and servers on Java 25 or newer, with Maven",
+        probe: &[
+            "sh",
+            "-c",
+            "mvn -version | grep -E 'Java version: (2[5-9]|[3-9][0-9])'",
+        ],
+        packages: &[],
     },
     Need {
         name: "rabbitmq",
@@ -123,13 +135,13 @@ const NEEDS: [Need; 18] = [
     },
     Need {
         name: "go",
-        used_by: "franz-go's tests, and the servers of NATS and Pub/Sub, built by Go 1.21 or newer",
+        used_by: "the tests and servers in Go 1.27 or newer",
         probe: &[
             "sh",
             "-c",
-            "go version | grep -E 'go(1\\.(2[1-9]|[3-9][0-9])|[2-9])'",
+            "go version | grep -E 'go(1\\.(2[7-9]|[3-9][0-9])|[2-9])'",
         ],
-        packages: &["golang-go"],
+        packages: &[],
     },
     Need {
         name: "ruby",
@@ -219,7 +231,7 @@ fn provide_all(needs: &[Need]) -> Result<()> {
         .flat_map(|need| need.packages)
         .copied()
         .collect();
-    if can_install() {
+    if can_install() && !packages.is_empty() {
         eprintln!(
             "xtask: install {} (missing for the tests)",
             packages.join(" ")
@@ -236,7 +248,10 @@ fn provide_all(needs: &[Need]) -> Result<()> {
 fn describe(missing: &[Need]) -> String {
     let what: Vec<String> = missing
         .iter()
-        .map(|need| format!("{} (for {})", need.packages.join(" and "), need.used_by))
+        .map(|need| match need.packages {
+            [] => format!("{} (for {})", need.name, need.used_by),
+            packages => format!("{} (for {})", packages.join(" and "), need.used_by),
+        })
         .collect();
     what.join(", ")
 }

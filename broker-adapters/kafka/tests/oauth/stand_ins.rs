@@ -68,6 +68,7 @@ pub async fn identity_provider(seconds: i64) -> (String, Arc<AtomicUsize>) {
 pub fn msk(listener: TcpListener, certificates: &Path, kafka: String) {
     let chain = CertificateDer::from_pem_file(certificates.join("server.pem")).expect("PEM");
     let key = PrivateKeyDer::from_pem_file(certificates.join("server.key")).expect("PEM");
+    #[allow(deprecated, reason = "ring is our one crypto library")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config =
         ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();

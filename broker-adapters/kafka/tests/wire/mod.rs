@@ -166,7 +166,7 @@ async fn versions_of_the_oldest_broker_are_enough(kafka: &Tapped) {
             if key == ApiKey::ApiVersions {
                 // A count of one byte, and then seven bytes for each kind of request.
                 let count = usize::from(response[6]) - 1;
-                for entry in response[7..].chunks_exact_mut(7).take(count) {
+                for entry in response[7..].as_chunks_mut::<7>().0.iter_mut().take(count) {
                     let is_this = |(key, _): &&(ApiKey, i16)| *key as u8 == entry[1];
                     if let Some((_, newest)) = KAFKA_2_4.iter().find(is_this) {
                         entry[4..6].copy_from_slice(&newest.to_be_bytes());

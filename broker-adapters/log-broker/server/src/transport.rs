@@ -147,6 +147,7 @@ mod tests {
         let certificate = params.self_signed(&key).expect("signed");
         let mut roots = RootCertStore::empty();
         roots.add(certificate.der().clone()).expect("a root");
+        #[allow(deprecated, reason = "ring is our one crypto library")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let server = ServerConfig::builder_with_provider(provider.clone())
             .with_safe_default_protocol_versions()

@@ -142,7 +142,7 @@ impl Sources {
                     };
                     reloader.reload(apply).await;
                 }
-                else => return std::future::pending().await,
+                else => std::future::pending().await,
             }
         }
     }

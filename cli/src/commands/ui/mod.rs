@@ -77,11 +77,13 @@ pub async fn bind_stores(
 
 /// Serves a relay's dashboard, if it has one.
 pub async fn serve(dashboard: Option<Dashboard>) -> Infallible {
-    let Some(dashboard) = dashboard else {
-        return std::future::pending().await;
-    };
-    tracing::info!(url = dashboard.url(), "serving the dashboard");
-    dashboard.run().await
+    match dashboard {
+        Some(dashboard) => {
+            tracing::info!(url = dashboard.url(), "serving the dashboard");
+            dashboard.run().await
+        }
+        None => std::future::pending().await,
+    }
 }
 
 fn problem(error: StartError) -> Problem {

@@ -64,6 +64,7 @@ fn unusable(error: impl Display) -> Abort {
 
 /// Reads the files. Blocks.
 fn client_config(security: &Security) -> Result<ClientConfig, String> {
+    #[allow(deprecated, reason = "ring is our one crypto library")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let versions = [
         security.allows_tls13.then_some(&rustls::version::TLS13),
@@ -103,6 +104,7 @@ fn verifier(security: &Security) -> Result<Verifier, String> {
         }
         None => return Ok(Verifier::accepting_any()),
     };
+    #[allow(deprecated, reason = "ring is our one crypto library")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut chain = WebPkiServerVerifier::builder_with_provider(store.into(), provider);
     if let Some(lists) = &security.revocations {

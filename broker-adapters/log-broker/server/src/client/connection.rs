@@ -264,6 +264,7 @@ async fn encrypt(
         .to_owned();
     let name = ServerName::try_from(host).map_err(|error| failed(error.to_string()))?;
     // Chosen explicitly, because rustls has no default when a program links two providers.
+    #[allow(deprecated, reason = "ring is our one crypto library")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = ClientConfig::builder_with_provider(provider);
     let config = config.with_safe_default_protocol_versions();

@@ -31,6 +31,7 @@ use super::options::{SecurityError, TlsOptions};
 /// Builds a TLS acceptor from the files. A reload reads them again.
 pub(crate) fn acceptor(options: &TlsOptions) -> Result<TlsAcceptor, SecurityError> {
     // Chosen explicitly, because rustls has no default when a program links two providers.
+    #[allow(deprecated, reason = "ring is our one crypto library")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let chain = certificates(&options.certificate)?;
     let key = Pem::read(&options.key).and_then(|pem| pem.private_key());

@@ -54,7 +54,7 @@ impl<'a> Rewriter<'a> {
         let cleaned_to = last.end.min(rules.keys.upto());
         let whole = cleaned_to == last.end;
         let by_key = rules.plan.by_key;
-        let now = Some(rules.now_ms).filter(|_| whole);
+        let now = whole.then_some(rules.now_ms);
         let made = SegmentState {
             base: first.base,
             end: last.end,

@@ -152,7 +152,7 @@ impl Index {
         if head[..4] != *MAGIC || crc != crc32c(&buf[8..]) || covered > segment_bytes {
             return None;
         }
-        let entries = body.chunks_exact(ENTRY_BYTES).map(|e| {
+        let entries = body.as_chunks::<ENTRY_BYTES>().0.iter().map(|e| {
             Some(IndexEntry {
                 offset: i64::from_le_bytes(*e.first_chunk()?),
                 position: u64::from_le_bytes(*e[8..].first_chunk()?),

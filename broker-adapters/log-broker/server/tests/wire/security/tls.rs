@@ -78,6 +78,7 @@ impl Certificates {
         let mut roots = RootCertStore::empty();
         let authority = CertificateDer::from_pem_file(self.path("ca.pem")).expect("a certificate");
         roots.add(authority).expect("a root");
+        #[allow(deprecated, reason = "ring is our one crypto library")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
