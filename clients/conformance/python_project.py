@@ -14,20 +14,19 @@ PACKAGE = CLIENTS / "python"
 MANUAL = "".join((ROOT / f"docs/clients/{page}.md").read_text() for page in ("python", "testing"))
 # Without cached bytecode, each command spends seconds on its imports.
 CACHED = {"PYTHONDONTWRITEBYTECODE": ""}
-# The extras' lower bounds. psycopg 3.2.0 was withdrawn, and psycopg2 has wheels for Python 3.11
-# from 2.9.5 on.
+# The extras' lower bounds. For a compiled library, that is its first wheel for Python 3.15.
 OLDEST = [
     "alembic==1.9.0",
-    "asyncpg==0.29.0",
-    "confluent-kafka==2.6.0",
-    "django==4.2",
+    "asyncpg==0.32.0",
+    "confluent-kafka==2.16.2",
+    "django==5.2",
     "opentelemetry-sdk==1.30.0",
     "pika==1.5.2",
-    "psycopg[binary,pool]==3.2.1",
-    "psycopg2-binary==2.9.5",
-    "pydantic==2.0",
+    "psycopg[binary,pool]==3.3.6",
+    "psycopg2-binary==2.9.13",
+    "pydantic==2.14.0",
     "pymysql==1.1.0",
-    "sqlalchemy[asyncio]==2.0.0",
+    "sqlalchemy[asyncio]==2.0.44",
 ]
 
 

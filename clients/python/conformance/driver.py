@@ -82,7 +82,7 @@ async def call_api(message: ReceivedMessage) -> None:
             await sleep(steps["sleep_ms"] / 1000)
         while "wait_for" in steps and not os.path.exists(steps["wait_for"]):
             await sleep(POLL_SECONDS)
-    except (InterruptedError, asyncio.CancelledError):
+    except InterruptedError, asyncio.CancelledError:
         say(f"cancelled {message.id}")
         raise
     finally:

@@ -8,7 +8,7 @@ from decimal import Decimal
 from enum import Enum, StrEnum
 from functools import partial
 from types import SimpleNamespace
-from typing import Any, Generic, Literal, NewType, NotRequired, TypedDict, TypeVar
+from typing import Any, Literal, NewType, NotRequired, TypedDict
 from uuid import UUID, uuid4
 
 import pydantic
@@ -26,7 +26,6 @@ from commitsend.consumer._rabbitmq import to_message
 from commitsend.consumer._runtime import Tasks, Threads
 from commitsend.testing import capture, pending_timer
 
-T = TypeVar("T")
 HOUR = timedelta(hours=1)
 Sku = NewType("Sku", str)
 
@@ -65,7 +64,7 @@ class Line:
 
 
 @dataclass
-class Box(Generic[T]):
+class Box[T]:
     content: T
 
 

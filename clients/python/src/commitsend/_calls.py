@@ -4,7 +4,7 @@ import json
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, fields, replace
 from datetime import datetime, timedelta
-from typing import Generic, TypedDict, TypeVar
+from typing import TypedDict
 from uuid import UUID
 
 from . import _fake, _mysql
@@ -12,8 +12,6 @@ from ._drivers import Driver, async_driver, no_transaction, sync_driver
 from ._envelope import require_uuid
 from ._message import Key, Message, key_text, require_text, to_row, to_seconds, to_time
 from ._sql import Query, Rows
-
-T = TypeVar("T")
 
 _SET_TIMER = """
 select {schema}.set_timer_bytes(
@@ -84,7 +82,7 @@ class Erased:
 
 
 @dataclass(frozen=True)
-class Call(Generic[T]):
+class Call[T]:
     """A function and its MySQL procedure, which return one value."""
 
     name: str
@@ -236,7 +234,7 @@ def erase(
     return Call("erase", _ERASE, params, lambda _: params, _erased, on_fake, "outbox_operator")
 
 
-def _each(name: str, values: object, convert: Callable[[str, object], T]) -> list[T]:
+def _each[T](name: str, values: object, convert: Callable[[str, object], T]) -> list[T]:
     # The characters of a string would each select another subject.
     if isinstance(values, str | bytes | bytearray | memoryview) or not isinstance(values, Iterable):
         raise TypeError(f"{name} must be a list, not {type(values).__name__}")

@@ -151,7 +151,7 @@ def _parse_time(text: str) -> datetime | None:
     try:
         time = datetime.fromisoformat(text)
         return time.astimezone(UTC) if time.tzinfo else None
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
 
 

@@ -102,5 +102,5 @@ def _document(payload: bytes) -> str | None:
 
     try:
         return json.dumps(json.loads(payload, parse_float=number), sort_keys=True)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None

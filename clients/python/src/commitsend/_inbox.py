@@ -3,15 +3,13 @@
 import inspect
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from typing import Any, TypeVar
+from typing import Any
 from uuid import UUID
 
 from . import _fake, _mysql, _sql
 from ._drivers import Driver, SyncConnection, no_transaction, sync_driver
 from ._drivers.bridge import finish
 from ._errors import TransactionAbortedError, sqlstate
-
-Connection = TypeVar("Connection", bound=SyncConnection)
 
 
 class HandlerKindError(TypeError):
@@ -43,7 +41,7 @@ def _accept(driver: Driver, consumer: str, message_id: UUID | str, schema: str) 
     return driver.fetch(query)[0]
 
 
-def apply_once(
+def apply_once[Connection: SyncConnection](
     connection: Connection,
     consumer: str,
     message_id: UUID | str,

@@ -6,7 +6,7 @@ session.run_sync(commitsend.enqueue, topic, payload)`.
 
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from datetime import timedelta
-from typing import Any, TypeVar, Unpack
+from typing import Any, Unpack
 from uuid import UUID
 
 from . import _calls, _fake, _sql
@@ -29,8 +29,6 @@ __all__ = [
     "migrate",
     "set_timer",
 ]
-
-_Connection = TypeVar("_Connection", bound=AsyncConnection)
 
 
 async def enqueue(
@@ -145,11 +143,11 @@ async def _accept(
     return (await driver.fetch(query))[0]
 
 
-async def apply_once(
-    connection: _Connection,
+async def apply_once[Connection: AsyncConnection](
+    connection: Connection,
     consumer: str,
     message_id: UUID | str,
-    handler: Callable[[_Connection], Awaitable[object]],
+    handler: Callable[[Connection], Awaitable[object]],
     *,
     schema: str = "outbox",
 ) -> bool:

@@ -2,7 +2,7 @@
 
 import sys
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
-from typing import TYPE_CHECKING, Any, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Any, Protocol
 
 from .._errors import FAKE_HINT, NoTransactionError
 from .._sql import Query, Rows
@@ -17,18 +17,29 @@ if TYPE_CHECKING:
     from sqlalchemy import orm
     from sqlalchemy.ext import asyncio as sqlalchemy_asyncio
 
-SyncConnection: TypeAlias = """(
-    psycopg.Connection[Any] | psycopg.Cursor[Any] | psycopg.Transaction
-    | sqlalchemy.Connection | orm.Session | orm.scoped_session[Any] | BaseDatabaseWrapper
-    | pymysql.Connection[Any] | pymysql.cursors.Cursor
-    | psycopg2.extensions.connection | psycopg2.extensions.cursor
-)"""
-AsyncConnection: TypeAlias = """(
-    psycopg.AsyncConnection[Any] | psycopg.AsyncCursor[Any] | psycopg.AsyncTransaction
-    | asyncpg.Connection[Any] | asyncpg.pool.PoolConnectionProxy[Any]
-    | sqlalchemy_asyncio.AsyncConnection | sqlalchemy_asyncio.AsyncSession
+type SyncConnection = (
+    psycopg.Connection[Any]
+    | psycopg.Cursor[Any]
+    | psycopg.Transaction
+    | sqlalchemy.Connection
+    | orm.Session
+    | orm.scoped_session[Any]
+    | BaseDatabaseWrapper
+    | pymysql.Connection[Any]
+    | pymysql.cursors.Cursor
+    | psycopg2.extensions.connection
+    | psycopg2.extensions.cursor
+)
+type AsyncConnection = (
+    psycopg.AsyncConnection[Any]
+    | psycopg.AsyncCursor[Any]
+    | psycopg.AsyncTransaction
+    | asyncpg.Connection[Any]
+    | asyncpg.pool.PoolConnectionProxy[Any]
+    | sqlalchemy_asyncio.AsyncConnection
+    | sqlalchemy_asyncio.AsyncSession
     | sqlalchemy_asyncio.async_scoped_session[Any]
-)"""
+)
 
 
 class Driver(Protocol):

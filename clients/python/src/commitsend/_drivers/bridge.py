@@ -2,15 +2,13 @@
 
 from collections.abc import AsyncIterator, Coroutine
 from contextlib import asynccontextmanager
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from .._sql import Query, Rows
 from . import async_driver, sync_driver
 
-T = TypeVar("T")
 
-
-def finish(work: Coroutine[Any, Any, T]) -> T:
+def finish[T](work: Coroutine[Any, Any, T]) -> T:
     """Runs a coroutine that blocks instead of suspending, and so needs no event loop."""
     try:
         work.send(None)

@@ -1,7 +1,7 @@
 """The database in which a consumer runs its handler."""
 
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
+from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from ._link import NewLink
 
@@ -22,10 +22,9 @@ if TYPE_CHECKING:
 
 S = TypeVar("S", bound="Session")
 AsyncS = TypeVar("AsyncS", bound="AsyncSession")
-Tx_co = TypeVar("Tx_co", covariant=True)
 
 
-class Database(Generic[Tx_co]):
+class Database[Tx]:
     """Where a `Consumer`'s inbox is, and what its handler receives as `tx`.
 
     Create one with the method `psycopg`, `psycopg2`, `pymysql`, `sqlalchemy` or `django`.
@@ -121,7 +120,7 @@ class Database(Generic[Tx_co]):
         return Database(lambda schema: DjangoLink(schema, using, pool))
 
 
-class AsyncDatabase(Generic[Tx_co]):
+class AsyncDatabase[Tx]:
     """Where an `AsyncConsumer`'s inbox is, and what its handler receives as `tx`.
 
     Create one with the method `psycopg`, `asyncpg` or `sqlalchemy`.
@@ -172,8 +171,8 @@ class AsyncDatabase(Generic[Tx_co]):
 
         A scoped session returns that session while the handler's transaction lasts.
 
-        A scoped session joins only in the handler's own task. `asyncio.gather` starts other tasks,
-        and so does `wait_for` in Python 3.11. Otherwise see `Database.sqlalchemy`.
+        A scoped session joins only in the handler's own task. `asyncio.gather` starts other tasks.
+        Otherwise see `Database.sqlalchemy`.
 
         An engine on asyncpg needs SQLAlchemy's own settings for PgBouncer. On MySQL, use
         `mysql+asyncmy://`. asyncmy 0.3.0 fails on a `bytes` parameter of about 16 MiB, so pass such

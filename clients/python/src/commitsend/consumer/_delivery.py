@@ -3,26 +3,24 @@
 import threading
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from .._drivers.bridge import finish
 from .._inbox import HandlerKindError
 
-Tx_co = TypeVar("Tx_co", covariant=True)
 
-
-class Delivery(Generic[Tx_co]):
+class Delivery[Tx]:
     """One call of a handler of a consumer with `transactional=False`."""
 
     def __init__(
-        self, _open: Callable[[], AbstractAsyncContextManager[Tx_co]], _is_async: bool, /
+        self, _open: Callable[[], AbstractAsyncContextManager[Tx]], _is_async: bool, /
     ) -> None:
         self._open = _open
         self._is_async = _is_async
         # The first to acquire it, the transaction or the handler's end, keeps it.
         self._chance = threading.Lock()
 
-    def transaction(self) -> "ClosingTransaction[Tx_co]":
+    def transaction(self) -> "ClosingTransaction[Tx]":
         """Returns the closing transaction, for `with`, or `async with` in an async handler.
 
         The block gets the same `tx` as an ordinary handler, and its writes happen exactly once.
@@ -35,7 +33,7 @@ class Delivery(Generic[Tx_co]):
         """
         return ClosingTransaction(self)
 
-    def _begin(self, is_async: bool) -> AbstractAsyncContextManager[Tx_co]:
+    def _begin(self, is_async: bool) -> AbstractAsyncContextManager[Tx]:
         if is_async != self._is_async:
             statement = "async with" if self._is_async else "with"
             raise HandlerKindError(
@@ -54,20 +52,20 @@ class Delivery(Generic[Tx_co]):
         return self._chance.acquire(blocking=False)
 
 
-class ClosingTransaction(Generic[Tx_co]):
+class ClosingTransaction[Tx]:
     """The context manager that `Delivery.transaction` returns."""
 
-    def __init__(self, delivery: Delivery[Tx_co]) -> None:
+    def __init__(self, delivery: Delivery[Tx]) -> None:
         self._delivery = delivery
 
-    def __enter__(self) -> Tx_co:
+    def __enter__(self) -> Tx:
         self._block = self._delivery._begin(is_async=False)
         return finish(self._block.__aenter__())
 
     def __exit__(self, *error: Any) -> None:
         finish(self._block.__aexit__(*error))
 
-    async def __aenter__(self) -> Tx_co:
+    async def __aenter__(self) -> Tx:
         self._block = self._delivery._begin(is_async=True)
         return await self._block.__aenter__()
 

@@ -104,7 +104,7 @@ class Handlers:
 class _Ignored:
     """Suits both consumers: it can be awaited, but unlike a coroutine it need not be."""
 
-    def __await__(self) -> Generator[None, None, None]:
+    def __await__(self) -> Generator[None]:
         yield from ()
 
 

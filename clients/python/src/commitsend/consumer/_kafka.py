@@ -92,7 +92,7 @@ def to_job(record: Message, id_header: str | None) -> Job:
     try:
         given = record.headers() or []
         raw = list(given.items() if isinstance(given, dict) else given)
-    except (UnicodeDecodeError, SystemError):
+    except UnicodeDecodeError, SystemError:
         # The message ID is among the headers, so the inbox could not detect a duplicate.
         raw, error = [], "confluent-kafka cannot read the headers: a name is not valid UTF-8"
     headers = text_headers(raw)

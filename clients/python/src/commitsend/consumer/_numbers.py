@@ -59,7 +59,7 @@ def _first_rounded(payload: bytes, value: object) -> float | None:
 
     try:
         json.loads(payload, parse_float=note, parse_int=note)
-    except (ValueError, ArithmeticError, RecursionError):
+    except ValueError, ArithmeticError, RecursionError:
         return None
     for number in _fractions(value) if inexact else ():
         # pydantic reads a Decimal through a float.

@@ -127,7 +127,7 @@ def _scalar(cls: type) -> Reader:
         try:
             if type(value) in accepted:
                 return convert(value)
-        except (ValueError, ArithmeticError):
+        except ValueError, ArithmeticError:
             pass
         _reject(value, path, "null" if cls is NoneType else f"a valid {cls.__name__}")
 

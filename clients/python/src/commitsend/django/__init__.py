@@ -26,7 +26,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.transaction import get_connection
 
 from .. import _calls, _enqueue, _inbox
-from .._calls import Call, Erased, Subjects, T, TimerOptions
+from .._calls import Call, Erased, Subjects, TimerOptions
 from .._errors import NoTransactionError
 from .._message import Key, Message, MessageOptions
 
@@ -152,7 +152,7 @@ def apply_once(
     )
 
 
-def _run(call: Call[T], using: str | None, schema: str, allow_autocommit: bool) -> T:
+def _run[T](call: Call[T], using: str | None, schema: str, allow_autocommit: bool) -> T:
     tx = get_connection(using) if allow_autocommit else _connection(call.name, using, depth=4)
     return call.run(tx, schema, allow_autocommit)
 
