@@ -39,7 +39,7 @@ export const migrate: Api["migrate"] = api.migrate;
 /**
  * Returns a database for `consume` and `applyOnce`. Handlers receive a Kysely transaction.
  *
- * Tested with `kysely` 0.27.6 to 0.28, on pg and mysql2. On pg, a lost connection ends the process
+ * Tested with `kysely` 0.27.6 to 0.29, on pg and mysql2. On pg, a lost connection ends the process
  * unless you call:
  *
  * ```ts

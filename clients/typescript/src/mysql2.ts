@@ -34,7 +34,7 @@ export const migrate: Api["migrate"] = api.migrate;
 /**
  * Returns a database for `consume` and `applyOnce`. Handlers receive a connection of the pool.
  *
- * Tested with `mysql2` 3.0.0 to 3.26. The pool must be from `mysql2/promise`. `consume` and
+ * Tested with `mysql2` 3.0.0 to 3.27. The pool must be from `mysql2/promise`. `consume` and
  * `applyOnce` turn autocommit off while they borrow a connection.
  */
 export function database(pool: Pool): Database<PoolConnection> {

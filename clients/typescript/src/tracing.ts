@@ -21,6 +21,7 @@ export function inTraceContext<T>(headers: Readonly<Record<string, string>>, wor
     traceId,
     spanId,
     traceFlags: parseInt(flags, 16),
+    // eslint-disable-next-line @typescript-eslint/no-deprecated -- its successor is in the SDK
     traceState: api.createTraceState(headers.tracestate),
     isRemote: true,
   });

@@ -1,5 +1,4 @@
 /** Reads JSON whose numbers may not fit JavaScript's `number`, such as 64-bit IDs. */
-import { randomUUID } from "node:crypto";
 import { checkChoice } from "../checks";
 import type { Log } from "./log";
 
@@ -33,7 +32,7 @@ export function parsePayload(json: string, mode: UnsafeNumbers, type: string, lo
   if (mode === "warn" && !log.wouldWarn("numbers", type)) return value;
   if (!MAY_BE_UNSAFE.test(json)) return value;
   if (mode === "string" || mode === "bigint") return parseKeeping(json, mode);
-  if (numbersOf(json).every(({ text }) => survives(text))) return value;
+  if (numbersOf(json).every(survives)) return value;
   if (mode === "fail") throw new Error(`it ${PROBLEM}, and unsafeNumbers is "fail"`);
   log.warnOnce("numbers", type, `event type "${type}" ${PROBLEM}, so it is rounded. ${HINT}`);
   return value;
@@ -41,36 +40,30 @@ export function parsePayload(json: string, mode: UnsafeNumbers, type: string, lo
 
 /** Parses JSON, with strings for the numbers that do not fit. */
 export function parseExactly(json: string): unknown {
-  JSON.parse(json);
   return parseKeeping(json, "string");
 }
 
-/** Node.js 20 shows a reviver only the rounded number, so each such number is quoted first. */
 function parseKeeping(json: string, mode: "string" | "bigint"): unknown {
-  const mark = randomUUID();
-  let [quoted, end] = ["", 0];
-  for (const { text, at } of numbersOf(json)) {
-    const isInteger = INTEGER.test(text);
-    if (isInteger ? Number.isSafeInteger(Number(text)) : survives(text)) continue;
-    quoted += `${json.slice(end, at)}"${isInteger && mode === "bigint" ? mark : ""}${text}"`;
-    end = at + text.length;
-  }
-  return JSON.parse(quoted + json.slice(end), (_, value: unknown) =>
-    typeof value === "string" && value.startsWith(mark) ? BigInt(value.slice(mark.length)) : value,
-  );
+  return JSON.parse(json, (_, value: unknown, context?: { source?: string }): unknown => {
+    const text = context?.source;
+    if (typeof value !== "number" || text === undefined) return value;
+    if (!INTEGER.test(text)) return survives(text) ? value : text;
+    if (Number.isSafeInteger(value)) return value;
+    return mode === "bigint" ? BigInt(text) : text;
+  });
 }
 
 /** `json` must be valid. */
-function numbersOf(json: string): { text: string; at: number }[] {
+function numbersOf(json: string): string[] {
   const numbers = [];
   const token = /"|-?\d[\d.eE+-]*/g;
   for (let found = token.exec(json); found; found = token.exec(json)) {
-    let at = found.index;
     if (found[0] === '"') {
-      for (at++; json[at] !== '"'; at++) if (json[at] === "\\") at++;
+      let at = found.index + 1;
+      for (; json[at] !== '"'; at++) if (json[at] === "\\") at++;
       token.lastIndex = at + 1;
     } else {
-      numbers.push({ text: found[0], at });
+      numbers.push(found[0]);
     }
   }
   return numbers;

@@ -110,8 +110,9 @@ function adapt(transaction: Transaction): Transaction {
   }
 
   return replacing(transaction, {
-    queryRaw: (query: never) => inTurn(() => queryRaw(query)),
-    executeRaw: (query: never) => inTurn(() => transaction.executeRaw(query)),
+    queryRaw: (query: Parameters<typeof queryRaw>[0]) => inTurn(() => queryRaw(query)),
+    executeRaw: (query: Parameters<typeof transaction.executeRaw>[0]) =>
+      inTurn(() => transaction.executeRaw(query)),
     createSavepoint: (name: string) => inTurn(() => transaction.createSavepoint(name)),
     releaseSavepoint: (name: string) => inTurn(() => transaction.releaseSavepoint(name)),
     rollbackToSavepoint: (name: string) => inTurn(() => transaction.rollbackToSavepoint(name)),

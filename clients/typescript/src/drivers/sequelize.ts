@@ -81,7 +81,7 @@ export const driver: OwnDriver<Handle, Transaction> = {
 
 function sequelizeOf(handle: Handle): Sequelize {
   const sequelize = (handle as Partial<Internals> | undefined)?.sequelize ?? handle;
-  if ("getDialect" in Object(sequelize)) return sequelize as Sequelize;
+  if ("getDialect" in (Object(sequelize) as object)) return sequelize as Sequelize;
   throw new TypeError(
     "expected a Sequelize instance or transaction. Hint: pass transaction, not { transaction }",
   );

@@ -71,7 +71,7 @@ export function driverWith(custom?: Begin): OwnDriver<Handle, EntityManager> {
 
 function managerOf(handle: Handle): EntityManager {
   const manager = (handle as Partial<DataSource> | undefined)?.manager ?? handle;
-  if ("withRepository" in Object(manager)) return manager as EntityManager;
+  if ("withRepository" in (Object(manager) as object)) return manager as EntityManager;
   throw new TypeError(
     "expected a DataSource, EntityManager or QueryRunner. Hint: for a mock, use FakeOutbox",
   );

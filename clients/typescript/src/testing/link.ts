@@ -50,6 +50,7 @@ export function linkTo(handle: unknown, library: Library = libraryOf(handle)): L
   };
 }
 
+/* eslint-disable @typescript-eslint/no-unsafe-never -- its members show the handle's type */
 function libraryOf(handle: unknown): Library {
   const has = (name: string): boolean =>
     (handle as Record<string, unknown> | null | undefined)?.[name] !== undefined;
@@ -77,6 +78,7 @@ function libraryOf(handle: unknown): Library {
       "Hint: without a database, use FakeOutbox",
   );
 }
+/* eslint-enable @typescript-eslint/no-unsafe-never */
 
 function oneConnection(
   connection: object,

@@ -148,7 +148,7 @@ export class InProcessOutbox<Tx> {
   }
 
   #add(given: BatchHandler<never>, batchSize: number, rest: unknown[]): this {
-    const options = "transactional" in Object(rest[0]) ? rest.shift() : {};
+    const options = "transactional" in (Object(rest[0]) as object) ? rest.shift() : {};
     const { transactional = true, ...unknown } = options as { transactional?: boolean };
     rejectUnknown(unknown);
     checkChoice("transactional", transactional, true, false);
