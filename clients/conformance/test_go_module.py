@@ -16,13 +16,13 @@ GO = {"GOTOOLCHAIN": "local", "GOWORK": "off"} | DOWNLOADS
 # go.mod has the oldest versions.
 NEWEST = [
     "github.com/go-sql-driver/mysql@v1.11.0",
-    "github.com/jackc/pgx/v5@v5.13.0",
+    "github.com/jackc/pgx/v5@v5.14.1",
     "github.com/lib/pq@v1.12.3",
     "github.com/rabbitmq/amqp091-go@v1.17.0",
     "github.com/shopspring/decimal@v1.6.0",
-    "github.com/twmb/franz-go@v1.22.5",
+    "github.com/twmb/franz-go@v1.22.6",
     "go.opentelemetry.io/otel/sdk/metric@v1.48.0",
-    "gorm.io/driver/mysql@v1.6.0",
+    "gorm.io/driver/mysql@v1.6.1",
     "gorm.io/driver/postgres@v1.6.3",
     "gorm.io/gorm@v1.31.2",
 ]

@@ -24,7 +24,7 @@ def tools(tmp_path_factory: pytest.TempPathFactory) -> Path:
     directory = tmp_path_factory.mktemp("tools")
     # sqlc contains PostgreSQL's parser, which takes minutes to optimize.
     go = {"GOBIN": str(directory), "GOTOOLCHAIN": "local", "CGO_CFLAGS": "-O0"} | DOWNLOADS
-    migrate = "github.com/golang-migrate/migrate/v4/cmd/migrate@v4.18.3"
+    migrate = "github.com/golang-migrate/migrate/v4/cmd/migrate@v4.20.1"
     run("go", "install", "-tags=postgres,mysql", migrate, **go)
     run("go", "install", "github.com/sqlc-dev/sqlc/cmd/sqlc@v1.31.1", **go)
     return directory

@@ -1,6 +1,6 @@
 module commitsend
 
-go 1.24.0
+go 1.27.0
 
 require (
 	github.com/go-sql-driver/mysql v1.8.1

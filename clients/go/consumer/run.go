@@ -9,7 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"commitsend/internal/compat"
 	"commitsend/internal/source"
 	"commitsend/internal/store"
 )
@@ -122,14 +121,14 @@ func (s *state) consume(from *Source) {
 func (s *state) startTasks(session source.Session) <-chan struct{} {
 	var workers, tasks sync.WaitGroup
 	for range s.Workers {
-		compat.Go(&workers, s.work)
+		workers.Go(s.work)
 	}
 	working, stopWorking := context.WithCancel(s.transactions)
-	compat.Go(&tasks, func() { s.readQueue(working) })
-	compat.Go(&tasks, func() { s.report(session) })
-	compat.Go(&tasks, func() { s.reportStopping(working) })
+	tasks.Go(func() { s.readQueue(working) })
+	tasks.Go(func() { s.report(session) })
+	tasks.Go(func() { s.reportStopping(working) })
 	if s.InboxRetention > 0 {
-		compat.Go(&tasks, s.pruneInbox)
+		tasks.Go(s.pruneInbox)
 	}
 	finished := make(chan struct{})
 	go func() {

@@ -14,7 +14,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"commitsend/internal/compat"
 	"commitsend/internal/source"
 )
 
@@ -104,9 +103,9 @@ func open(settings source.Settings, topics []string, opts []kgo.Opt) (source.Ses
 func (s *session) Fetch(ctx context.Context) {
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
-	compat.Go(&tasks, func() { s.watch(ctx) })
-	compat.Go(&tasks, func() { s.watchTopics(ctx) })
-	compat.Go(&tasks, func() {
+	tasks.Go(func() { s.watch(ctx) })
+	tasks.Go(func() { s.watchTopics(ctx) })
+	tasks.Go(func() {
 		for source.Sleep(ctx, commitInterval) {
 			s.commit(ctx, s.client)
 		}

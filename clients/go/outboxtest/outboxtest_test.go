@@ -15,7 +15,6 @@ import (
 
 	"commitsend"
 	"commitsend/consumer"
-	"commitsend/internal/compat"
 	"commitsend/outboxtest"
 	"commitsend/sqloutbox"
 )
@@ -47,7 +46,7 @@ func TestRollbackKeepsTheMessagesOfParallelTests(t *testing.T) {
 	failure := errors.New("failure")
 	var tests sync.WaitGroup
 	for _, result := range slices.Repeat([]error{nil, failure}, 20) {
-		compat.Go(&tests, func() {
+		tests.Go(func() {
 			_, err := sqloutbox.Once(t.Context(), nil, "c", uuid.New(), func(ctx context.Context, tx *sql.Tx) error {
 				_, err := sqloutbox.Enqueue(ctx, tx, commitsend.Message{Topic: "t", Payload: 1})
 				shared.Advance(time.Second)

@@ -1,6 +1,6 @@
 module worker
 
-go 1.26.0
+go 1.27.0
 
 require (
 	commitsend v0.0.0-00010101000000-000000000000
