@@ -24,7 +24,7 @@ BOOT_4 = [
     "org.springframework.boot:spring-boot-webmvc-test",
 ]
 # The dependencies that each version needs beside those of the application's pom.xml.
-VERSIONS = {"3.0.13": [], "3.5.16": [FLYWAY_POSTGRES], "4.0.10": BOOT_4, "4.2.0": BOOT_4}
+VERSIONS = {"3.0.13": [], "3.5.16": [FLYWAY_POSTGRES], "4.0.10": BOOT_4, "4.2.1": BOOT_4}
 MOVED_IN_BOOT_4 = {
     "boot.test.autoconfigure.orm.jpa": "boot.data.jpa.test.autoconfigure",
     "boot.test.autoconfigure.web.servlet": "boot.webmvc.test.autoconfigure",
@@ -46,7 +46,7 @@ def replace(file, replacements):
 @pytest.fixture(scope="module")
 def installed(tmp_path_factory):
     build(JAVA)
-    goal = "org.apache.maven.plugins:maven-install-plugin:3.1.4:install-file"
+    goal = "org.apache.maven.plugins:maven-install-plugin:3.2.0:install-file"
     maven(goal, f"-Dfile={JAVA}/target/commitsend.jar", cwd=tmp_path_factory.mktemp("install"))
 
 

@@ -197,12 +197,11 @@ final class Driver {
       }
     }
     if (TRANSACTION.equals("closing")) {
-      delivery.transaction(
-          tx -> {
-            for (ReceivedMessage message : messages) {
-              act(apply(message, tx), message, tx);
-            }
-          });
+      delivery.transaction(tx -> {
+        for (ReceivedMessage message : messages) {
+          act(apply(message, tx), message, tx);
+        }
+      });
     }
   }
 

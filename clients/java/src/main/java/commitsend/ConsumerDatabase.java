@@ -68,18 +68,17 @@ final class ConsumerDatabase {
   /** Runs a transaction of the consumer's own. A connection on which it fails is not used again. */
   <T> T query(Query<T> query) throws SQLException {
     var result = new AtomicReference<T>();
-    transact(
-        tx -> {
-          try {
-            if (lowersIsolation) {
-              Isolation.READ_COMMITTED.set(tx);
-            }
-            result.set(query.run(tx));
-          } catch (SQLException e) {
-            discard(tx);
-            throw e;
-          }
-        });
+    transact(tx -> {
+      try {
+        if (lowersIsolation) {
+          Isolation.READ_COMMITTED.set(tx);
+        }
+        result.set(query.run(tx));
+      } catch (SQLException e) {
+        discard(tx);
+        throw e;
+      }
+    });
     return result.get();
   }
 
@@ -110,15 +109,14 @@ final class ConsumerDatabase {
   void checkIsolation() throws SQLException {
     try {
       lowersIsolation |=
-          query(
-              tx -> {
-                if (MySql.is(tx)
-                    || tx.getTransactionIsolation() <= Connection.TRANSACTION_READ_COMMITTED) {
-                  return false;
-                }
-                Isolation.READ_COMMITTED.set(tx);
-                return true;
-              });
+          query(tx -> {
+            if (MySql.is(tx)
+                || tx.getTransactionIsolation() <= Connection.TRANSACTION_READ_COMMITTED) {
+              return false;
+            }
+            Isolation.READ_COMMITTED.set(tx);
+            return true;
+          });
     } catch (SQLException e) {
       // That state means that a hook runs a query in each transaction, which fixes the level.
       if (!Isolation.TOO_LATE.equals(e.getSQLState())) {

@@ -51,24 +51,23 @@ record DatabaseStore(Supplier<Outbox> outbox, TestDatabase database) implements 
 
   @Override
   public List<Row> after(long seq) throws SQLException {
-    return database.query(
-        tx -> {
-          boolean mysql = MySql.is(tx);
-          String sql =
-              "select %1$s as seq, %2$s as created, %3$s from {schema}.message where %1$s > ? order by %1$s"
-                  .formatted(
-                      mysql ? "n" : "seq",
-                      micros(mysql, "created_at"),
-                      mysql ? OutboxRecorder.MYSQL_COLUMNS : OutboxRecorder.COLUMNS);
-          JsonSerializer json = outbox.get().serializer;
-          Schema.Reader<Row> row =
-              each ->
-                  new Row(
-                      each.getLong("seq"),
-                      time(each.getLong("created")),
-                      new EnqueuedMessage(each, mysql, json));
-          return query(tx, sql, all(row), seq);
-        });
+    return database.query(tx -> {
+      boolean mysql = MySql.is(tx);
+      String sql =
+          "select %1$s as seq, %2$s as created, %3$s from {schema}.message where %1$s > ? order by %1$s"
+              .formatted(
+                  mysql ? "n" : "seq",
+                  micros(mysql, "created_at"),
+                  mysql ? OutboxRecorder.MYSQL_COLUMNS : OutboxRecorder.COLUMNS);
+      JsonSerializer json = outbox.get().serializer;
+      Schema.Reader<Row> row =
+          each ->
+              new Row(
+                  each.getLong("seq"),
+                  time(each.getLong("created")),
+                  new EnqueuedMessage(each, mysql, json));
+      return query(tx, sql, all(row), seq);
+    });
   }
 
   @Override
@@ -78,60 +77,57 @@ record DatabaseStore(Supplier<Outbox> outbox, TestDatabase database) implements 
 
   @Override
   public List<String> dueTimers() throws SQLException {
-    return database.query(
-        tx -> {
-          String sql =
-              "select %s from {schema}.timer where cron is null and fire_at <= %s order by fire_at,"
-                  + " name";
-          return query(
-              tx,
-              MySql.is(tx)
-                  ? sql.formatted("name", "utc_timestamp(6)")
-                  : sql.formatted("convert_to(name, 'UTF8')", "clock_timestamp()"),
-              all(row -> Envelope.text(row.getBytes(1))));
-        });
+    return database.query(tx -> {
+      String sql =
+          "select %s from {schema}.timer where cron is null and fire_at <= %s order by fire_at,"
+              + " name";
+      return query(
+          tx,
+          MySql.is(tx)
+              ? sql.formatted("name", "utc_timestamp(6)")
+              : sql.formatted("convert_to(name, 'UTF8')", "clock_timestamp()"),
+          all(row -> Envelope.text(row.getBytes(1))));
+    });
   }
 
   @Override
   public boolean fire(String name) throws SQLException {
     Instant now = now();
-    return database.query(
-        tx -> {
-          EnqueuedMessage timer =
-              new OutboxRecorder(outbox.get(), tx, 0).pendingTimer(name).orElse(null);
-          if (timer == null) {
-            return false;
-          }
-          String named =
-              MySql.is(tx)
-                  ? " from {schema}.timer where name = unhex(?)"
-                  : " from {schema}.timer where name = convert_from(decode(?, 'hex'), 'UTF8')";
-          String hex = HexFormat.of().formatHex(name.getBytes(StandardCharsets.UTF_8));
-          boolean recurs = query(tx, "select count(cron)" + named, DatabaseStore::number, hex) > 0;
-          if (!recurs) {
-            query(tx, "delete" + named, NOTHING, hex);
-          }
-          outbox.get().enqueue(tx, timer.fired(recurs, now));
-          return true;
-        });
+    return database.query(tx -> {
+      EnqueuedMessage timer =
+          new OutboxRecorder(outbox.get(), tx, 0).pendingTimer(name).orElse(null);
+      if (timer == null) {
+        return false;
+      }
+      String named =
+          MySql.is(tx)
+              ? " from {schema}.timer where name = unhex(?)"
+              : " from {schema}.timer where name = convert_from(decode(?, 'hex'), 'UTF8')";
+      String hex = HexFormat.of().formatHex(name.getBytes(StandardCharsets.UTF_8));
+      boolean recurs = query(tx, "select count(cron)" + named, DatabaseStore::number, hex) > 0;
+      if (!recurs) {
+        query(tx, "delete" + named, NOTHING, hex);
+      }
+      outbox.get().enqueue(tx, timer.fired(recurs, now));
+      return true;
+    });
   }
 
   @Override
   public void age(Duration duration) throws SQLException {
     long micros = duration.dividedBy(ChronoUnit.MICROS.getDuration());
-    database.query(
-        tx -> {
-          boolean mysql = MySql.is(tx);
-          String earlier =
-              mysql
-                  ? "%1$s = %1$s - interval %2$s microsecond"
-                  : "%1$s = %1$s - interval '%2$s microseconds'";
-          String timers =
-              earlier.formatted("fire_at", micros) + ", " + earlier.formatted("since", micros);
-          query(tx, "update {schema}.timer set " + timers, NOTHING);
-          String windows = earlier.formatted(mysql ? "window_end" : "until", micros);
-          return query(tx, "update {schema}.dedup set " + windows, NOTHING);
-        });
+    database.query(tx -> {
+      boolean mysql = MySql.is(tx);
+      String earlier =
+          mysql
+              ? "%1$s = %1$s - interval %2$s microsecond"
+              : "%1$s = %1$s - interval '%2$s microseconds'";
+      String timers =
+          earlier.formatted("fire_at", micros) + ", " + earlier.formatted("since", micros);
+      query(tx, "update {schema}.timer set " + timers, NOTHING);
+      String windows = earlier.formatted(mysql ? "window_end" : "until", micros);
+      return query(tx, "update {schema}.dedup set " + windows, NOTHING);
+    });
   }
 
   @Override
@@ -141,13 +137,12 @@ record DatabaseStore(Supplier<Outbox> outbox, TestDatabase database) implements 
           "reset rejects a store that has destinations, because it would delete unsent messages."
               + " Hint: use a database for tests alone");
     }
-    database.query(
-        tx -> {
-          for (String table : RESET) {
-            query(tx, "delete from {schema}." + table, NOTHING);
-          }
-          return null;
-        });
+    database.query(tx -> {
+      for (String table : RESET) {
+        query(tx, "delete from {schema}." + table, NOTHING);
+      }
+      return null;
+    });
   }
 
   @Override

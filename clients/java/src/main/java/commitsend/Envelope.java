@@ -41,14 +41,13 @@ final class Envelope {
     this.rawHeaders = raw;
     this.contentType = contentType;
     this.payload = payload;
-    raw.forEach(
-        (name, value) -> {
-          if (name.startsWith(prefix)) {
-            setAttribute(name.substring(prefix.length()), text(value));
-          } else if (!name.equals("content-type")) {
-            headers.put(name, text(value));
-          }
-        });
+    raw.forEach((name, value) -> {
+      if (name.startsWith(prefix)) {
+        setAttribute(name.substring(prefix.length()), text(value));
+      } else if (!name.equals("content-type")) {
+        headers.put(name, text(value));
+      }
+    });
     if (contentType != null && contentType.startsWith("application/cloudevents+json")) {
       openDocument();
     }

@@ -230,11 +230,9 @@ final class InboxFunctions {
     Envelope message = job.envelope;
     Duration retry = job.deferral.retry();
     var headers = new LinkedHashMap<String, String>();
-    message.headers.forEach(
-        (name, value) ->
-            headers.put(
-                clean(name, Integer.MAX_VALUE, storable),
-                clean(value, Integer.MAX_VALUE, storable)));
+    message.headers.forEach((name, value) ->
+        headers.put(
+            clean(name, Integer.MAX_VALUE, storable), clean(value, Integer.MAX_VALUE, storable)));
     Schema.Reader<Deferred> reader =
         row -> {
           row.next();

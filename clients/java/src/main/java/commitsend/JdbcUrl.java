@@ -27,12 +27,11 @@ public final class JdbcUrl {
     options.put("password", url.password);
     url.options.forEach((name, value) -> options.put(JDBC_NAMES.getOrDefault(name, name), value));
     var query = new StringJoiner("&", "?", "").setEmptyValue("");
-    options.forEach(
-        (name, value) -> {
-          if (value != null) {
-            query.add(encode(name) + "=" + encode(value));
-          }
-        });
+    options.forEach((name, value) -> {
+      if (value != null) {
+        query.add(encode(name) + "=" + encode(value));
+      }
+    });
     return "jdbc:postgresql://"
         + String.join(",", url.hosts(5432))
         + "/"

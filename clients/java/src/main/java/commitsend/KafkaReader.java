@@ -285,14 +285,13 @@ final class KafkaReader implements ConsumerRebalanceListener {
     int limit = state.settings.maxPending();
     long records = partitions.values().stream().mapToLong(Partition::size).sum();
     long bytes = partitions.values().stream().mapToLong(Partition::bytes).sum();
-    partitions.forEach(
-        (name, own) -> {
-          boolean pauses =
-              topics.mustWait(name.topic())
-                  || exceedsShare(own.size(), records, limit)
-                  || exceedsShare(own.bytes(), bytes, MAX_BYTES);
-          (pauses ? full : open).add(name);
-        });
+    partitions.forEach((name, own) -> {
+      boolean pauses =
+          topics.mustWait(name.topic())
+              || exceedsShare(own.size(), records, limit)
+              || exceedsShare(own.bytes(), bytes, MAX_BYTES);
+      (pauses ? full : open).add(name);
+    });
     client.pause(full);
     client.resume(open);
     paused =
@@ -335,15 +334,14 @@ final class KafkaReader implements ConsumerRebalanceListener {
   private void commitAsync() {
     var offsets = new HashMap<TopicPartition, OffsetAndMetadata>();
     var changed = new ArrayList<Partition>();
-    partitions.forEach(
-        (name, partition) -> {
-          long offset = partition.committable();
-          if (offset >= 0 && offset != partition.committed && topics.isReadable(name.topic())) {
-            partition.committed = offset;
-            offsets.put(name, positions.start.commitOf(offset));
-            changed.add(partition);
-          }
-        });
+    partitions.forEach((name, partition) -> {
+      long offset = partition.committable();
+      if (offset >= 0 && offset != partition.committed && topics.isReadable(name.topic())) {
+        partition.committed = offset;
+        offsets.put(name, positions.start.commitOf(offset));
+        changed.add(partition);
+      }
+    });
     if (!offsets.isEmpty()) {
       client.commitAsync(
           offsets,

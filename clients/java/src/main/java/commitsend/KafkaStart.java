@@ -76,19 +76,17 @@ final class KafkaStart {
     }
     client
         .committed(all, TIMEOUT)
-        .forEach(
-            (name, offset) -> {
-              if (offset != null) {
-                undecided.removeIf(topic -> topic.equals(name.topic()) || lists(offset, topic));
-              }
-            });
-    partitions.forEach(
-        (topic, names) -> {
-          if (undecided.contains(topic) && !names.isEmpty()) {
-            commitStart(client, names);
+        .forEach((name, offset) -> {
+          if (offset != null) {
+            undecided.removeIf(topic -> topic.equals(name.topic()) || lists(offset, topic));
           }
-          undecided.remove(topic);
         });
+    partitions.forEach((topic, names) -> {
+      if (undecided.contains(topic) && !names.isEmpty()) {
+        commitStart(client, names);
+      }
+      undecided.remove(topic);
+    });
     listTopics();
     return true;
   }
@@ -114,12 +112,11 @@ final class KafkaStart {
       var times = names.stream().collect(Collectors.toMap(name -> name, name -> since));
       client
           .offsetsForTimes(times, TIMEOUT)
-          .forEach(
-              (name, first) -> {
-                if (first != null) {
-                  starts.put(name, first.offset());
-                }
-              });
+          .forEach((name, first) -> {
+            if (first != null) {
+              starts.put(name, first.offset());
+            }
+          });
     }
     var offsets = new HashMap<TopicPartition, OffsetAndMetadata>();
     starts.forEach((name, offset) -> offsets.put(name, commitOf(offset)));

@@ -112,13 +112,12 @@ final class Listener {
   }
 
   private static void notify(ConsumerDatabase database, String channel) throws SQLException {
-    database.query(
-        tx -> {
-          try (var statement = tx.prepareStatement("select pg_catalog.pg_notify(?, '')")) {
-            statement.setString(1, channel);
-            return statement.execute();
-          }
-        });
+    database.query(tx -> {
+      try (var statement = tx.prepareStatement("select pg_catalog.pg_notify(?, '')")) {
+        statement.setString(1, channel);
+        return statement.execute();
+      }
+    });
   }
 
   /** Connects in the background, and returns the action that ends the subscription. */

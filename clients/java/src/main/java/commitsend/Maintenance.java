@@ -147,15 +147,14 @@ final class Maintenance {
     Instant oldest = state.scheduler.oldest();
     InboxFunctions functions = database.functions;
     Heartbeat result =
-        database.query(
-            tx -> {
-              if (withBacklog) {
-                Instant since = oldest != null ? oldest : state.unreadableSince;
-                functions.report(tx, since, state.waiting);
-              }
-              boolean careful = functions.heartbeat(tx, event, lost);
-              return new Heartbeat(careful, functions.runReport(tx, reporter::write));
-            });
+        database.query(tx -> {
+          if (withBacklog) {
+            Instant since = oldest != null ? oldest : state.unreadableSince;
+            functions.report(tx, since, state.waiting);
+          }
+          boolean careful = functions.heartbeat(tx, event, lost);
+          return new Heartbeat(careful, functions.runReport(tx, reporter::write));
+        });
     state.careful = result.careful;
     unreportedLoss.addAndGet(-lost);
     if (result.response != null) {

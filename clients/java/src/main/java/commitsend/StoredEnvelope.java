@@ -16,11 +16,9 @@ final class StoredEnvelope {
 
   static byte[] write(Envelope message) {
     var rawHeaders = new ArrayList<List<String>>();
-    message.rawHeaders.forEach(
-        (name, value) ->
-            rawHeaders.add(
-                Arrays.asList(
-                    name, value == null ? null : Base64.getEncoder().encodeToString(value))));
+    message.rawHeaders.forEach((name, value) ->
+        rawHeaders.add(
+            Arrays.asList(name, value == null ? null : Base64.getEncoder().encodeToString(value))));
     var json = new LinkedHashMap<String, Object>();
     json.put("topic", message.topic);
     json.put("content_type", message.contentType);

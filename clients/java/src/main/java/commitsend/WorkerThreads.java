@@ -85,10 +85,8 @@ final class WorkerThreads {
   boolean isHandlerExiting() {
     return attempts.keySet().stream()
         .flatMap(attempt -> Arrays.stream(attempt.thread.getStackTrace()))
-        .anyMatch(
-            at ->
-                at.getClassName().equals(Runtime.class.getName())
-                    && at.getMethodName().equals("exit"));
+        .anyMatch(at ->
+            at.getClassName().equals(Runtime.class.getName()) && at.getMethodName().equals("exit"));
   }
 
   private void spawn(Attempt overdue, Batch batch) {

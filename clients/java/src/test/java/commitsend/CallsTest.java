@@ -111,24 +111,23 @@ class CallsTest {
     String key = TEXT + Database.unique();
     assertThrows(NoTransactionException.class, () -> outbox.cancelTimer(key));
     new TransactionTemplate(new DataSourceTransactionManager(pool))
-        .executeWithoutResult(
-            status -> {
-              status.setRollbackOnly();
-              UUID id = UUID.randomUUID();
-              var first = Message.of("t", 1).key(key).id(id).delay(HOUR);
-              assertEquals(id, outbox.enqueueOnce(first, key, HOUR));
-              assertEquals(id, outbox.enqueueOnce(Message.of("t", 2).key(key), key, HOUR));
-              UUID other = outbox.enqueueOnce(Message.of("u", 3), key, HOUR);
-              outbox.enqueue(Message.of("v", 4).header("user", key));
-              outbox.setTimer(Timer.at(key, AT, Message.of("t", 5).key(key)));
+        .executeWithoutResult(status -> {
+          status.setRollbackOnly();
+          UUID id = UUID.randomUUID();
+          var first = Message.of("t", 1).key(key).id(id).delay(HOUR);
+          assertEquals(id, outbox.enqueueOnce(first, key, HOUR));
+          assertEquals(id, outbox.enqueueOnce(Message.of("t", 2).key(key), key, HOUR));
+          UUID other = outbox.enqueueOnce(Message.of("u", 3), key, HOUR);
+          outbox.enqueue(Message.of("v", 4).header("user", key));
+          outbox.setTimer(Timer.at(key, AT, Message.of("t", 5).key(key)));
 
-              var subjects = new Subjects().key(key).header("user", key).id(other).topic("t");
-              Erased preview = outbox.previewErase(subjects);
-              assertEquals(new Erased(1, preview.unsent(), 1, 0, 0, 0), preview);
-              Erased erased = outbox.erase(subjects.topic("u").topic("v"));
-              assertEquals(new Erased(3, erased.unsent(), 1, 0, 0, 0), erased);
-              assertFalse(outbox.cancelTimer(key));
-            });
+          var subjects = new Subjects().key(key).header("user", key).id(other).topic("t");
+          Erased preview = outbox.previewErase(subjects);
+          assertEquals(new Erased(1, preview.unsent(), 1, 0, 0, 0), preview);
+          Erased erased = outbox.erase(subjects.topic("u").topic("v"));
+          assertEquals(new Erased(3, erased.unsent(), 1, 0, 0, 0), erased);
+          assertFalse(outbox.cancelTimer(key));
+        });
   }
 
   static void expectLargePayload(Connection tx) throws SQLException {

@@ -160,13 +160,11 @@ class DeliveryTest {
     var resume = new CompletableFuture<Void>();
     var builder = builder(inbox).connections(1).handlerTimeout(Duration.ofMillis(200));
     consumer =
-        builder.startWithoutTransaction(
-            (message, delivery) ->
-                delivery.transaction(
-                    tx -> {
-                      write(tx);
-                      resume.join();
-                    }));
+        builder.startWithoutTransaction((message, delivery) ->
+            delivery.transaction(tx -> {
+              write(tx);
+              resume.join();
+            }));
     source.send("a", "1");
     source.send("a", "2").join();
     resume.complete(null);

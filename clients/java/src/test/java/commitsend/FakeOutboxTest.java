@@ -84,11 +84,10 @@ class FakeOutboxTest {
         Connection autoCommit = pool.getConnection()) {
       assertThrows(NoTransactionException.class, () -> outbox.enqueue(autoCommit, placed));
       new TransactionTemplate(new DataSourceTransactionManager(pool))
-          .executeWithoutResult(
-              status -> {
-                new SpringOutbox(pool, outbox).enqueue(placed);
-                status.setRollbackOnly();
-              });
+          .executeWithoutResult(status -> {
+            new SpringOutbox(pool, outbox).enqueue(placed);
+            status.setRollbackOnly();
+          });
       var inbox = new Inbox("c", pool);
       UUID id = UUID.randomUUID();
       TransactionalWork<IOException> failing =

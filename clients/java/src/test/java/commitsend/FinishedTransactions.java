@@ -106,13 +106,12 @@ final class FinishedTransactions {
           }
         };
     new TransactionTemplate(manager)
-        .executeWithoutResult(
-            status -> {
-              TransactionSynchronizationManager.registerSynchronization(callback);
-              if (phase == Phase.AFTER_ROLLBACK) {
-                status.setRollbackOnly();
-              }
-            });
+        .executeWithoutResult(status -> {
+          TransactionSynchronizationManager.registerSynchronization(callback);
+          if (phase == Phase.AFTER_ROLLBACK) {
+            status.setRollbackOnly();
+          }
+        });
     done.join();
   }
 }

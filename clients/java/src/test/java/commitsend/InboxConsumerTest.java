@@ -54,11 +54,10 @@ class InboxConsumerTest {
   void retryHoldsOnlyItsOwnKeyAndWaitsInTheDatabase() throws SQLException {
     builder.workers(1).backoff(Duration.ofHours(1), Duration.ofHours(1));
     consumer =
-        builder.start(
-            (message, tx) -> {
-              apply(message, tx);
-              assertNotEquals(1, message.json(Integer.class));
-            });
+        builder.start((message, tx) -> {
+          apply(message, tx);
+          assertNotEquals(1, message.json(Integer.class));
+        });
     source.send("a", "1");
     source.send("a", "2").join();
     source.send("b", "3").join();
@@ -73,14 +72,13 @@ class InboxConsumerTest {
     var running = new CompletableFuture<Void>();
     var rebalanced = new CompletableFuture<Void>();
     consumer =
-        builder.start(
-            (message, tx) -> {
-              if (running.complete(null)) {
-                rebalanced.join();
-                throw new IllegalStateException();
-              }
-              apply(message, tx);
-            });
+        builder.start((message, tx) -> {
+          if (running.complete(null)) {
+            rebalanced.join();
+            throw new IllegalStateException();
+          }
+          apply(message, tx);
+        });
     var lost = List.of(source.send("a", "1"), source.send("a", "2"));
     running.join();
     source.rebalance();
@@ -116,24 +114,22 @@ class InboxConsumerTest {
             .maxAttempts(1)
             .meterRegistry(registry)
             .onDeadLetter(letters::add)
-            .start(
-                (message, tx) -> {
-                  apply(message, tx);
-                  if (failNext.getAndSet(false)) {
-                    Database.execute(tx, failures.remove());
-                    down.set(true);
-                    throw new IllegalStateException();
-                  }
-                });
+            .start((message, tx) -> {
+              apply(message, tx);
+              if (failNext.getAndSet(false)) {
+                Database.execute(tx, failures.remove());
+                down.set(true);
+                throw new IllegalStateException();
+              }
+            });
     // The log line comes after the failure's own probe.
     Logger log = Logger.getLogger("commitsend");
-    log.setFilter(
-        line -> {
-          if (line.getMessage().contains(name) && line.getMessage().contains("used no attempt")) {
-            free.release();
-          }
-          return true;
-        });
+    log.setFilter(line -> {
+      if (line.getMessage().contains(name) && line.getMessage().contains("used no attempt")) {
+        free.release();
+      }
+      return true;
+    });
     try {
       for (String payload : List.of("1", "2")) {
         failNext.set(true);
@@ -158,21 +154,19 @@ class InboxConsumerTest {
     consumer =
         builder
             .maxAttempts(2)
-            .onDeadLetter(
-                letter -> {
-                  letters.add(letter);
-                  throw new IllegalStateException("an error of the callback is only logged");
-                })
-            .start(
-                (message, tx) -> {
-                  switch (message.json(Integer.class)) {
-                    case 1 -> throw new SQLException("another database is down", "08006");
-                    case 2 -> Database.execute(tx, "select from no_such_table");
-                    case 3 -> Database.execute(tx, "do $$begin raise feature_not_supported; end$$");
-                    case 4 -> throw new StackOverflowError();
-                    default -> throw new RuntimeException(new PermanentException("\0\ud800"));
-                  }
-                });
+            .onDeadLetter(letter -> {
+              letters.add(letter);
+              throw new IllegalStateException("an error of the callback is only logged");
+            })
+            .start((message, tx) -> {
+              switch (message.json(Integer.class)) {
+                case 1 -> throw new SQLException("another database is down", "08006");
+                case 2 -> Database.execute(tx, "select from no_such_table");
+                case 3 -> Database.execute(tx, "do $$begin raise feature_not_supported; end$$");
+                case 4 -> throw new StackOverflowError();
+                default -> throw new RuntimeException(new PermanentException("\0\ud800"));
+              }
+            });
     List.of("1", "2", "3", "4", "5").forEach(payload -> source.send("a", payload));
     source.send("a", "{", Map.of("x\0", new byte[] {0, -1}));
     for (String payload : List.of("1", "2", "3", "4", "5", "{")) {
@@ -204,11 +198,10 @@ class InboxConsumerTest {
     consumer =
         builder
             .onDeadLetter(letters::add)
-            .start(
-                (message, tx) -> {
-                  resume.join();
-                  lateWrite.complete(assertThrows(SQLException.class, () -> apply(message, tx)));
-                });
+            .start((message, tx) -> {
+              resume.join();
+              lateWrite.complete(assertThrows(SQLException.class, () -> apply(message, tx)));
+            });
     // More handlers hang than the pool has connections.
     for (int n = 0; n <= database.pool.getMaximumPoolSize(); n++) {
       source.send("a", "" + n);
@@ -245,12 +238,11 @@ class InboxConsumerTest {
     var running = new CompletableFuture<Void>();
     builder.maxAttempts(1).shutdownTimeout(Duration.ZERO);
     consumer =
-        builder.start(
-            (message, tx) -> {
-              apply(message, tx);
-              running.complete(null);
-              new CompletableFuture<Void>().get();
-            });
+        builder.start((message, tx) -> {
+          apply(message, tx);
+          running.complete(null);
+          new CompletableFuture<Void>().get();
+        });
     var acknowledged = source.send("a", "1");
     running.join();
     consumer.close();
@@ -284,9 +276,8 @@ class InboxConsumerTest {
   @Test
   void handlerRunsInTheMessagesTrace() throws SQLException {
     consumer =
-        builder.start(
-            (message, tx) ->
-                Database.addEffect(tx, name, Span.current().getSpanContext().getTraceId()));
+        builder.start((message, tx) ->
+            Database.addEffect(tx, name, Span.current().getSpanContext().getTraceId()));
     String parent = "00-" + "a".repeat(32) + "-" + "b".repeat(16) + "-01";
     source.send("a", "1", Map.of("traceparent", MemorySource.bytes(parent)));
     source.send("a", "2").join();

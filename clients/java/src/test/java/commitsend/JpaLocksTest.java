@@ -47,33 +47,31 @@ class JpaLocksTest {
 
   @Test
   void onlyWhatTheCommitWouldWriteOnThisConnectionIsLocked() throws Exception {
-    bank.rolledBack(
-        tx -> {
-          bank.entities.find(Account.class, id);
-          bank.outbox().withRowLocks().enqueue(id, 1);
-          bank.credit(tx, id);
-          bank.outbox().withoutRowLocks().enqueue(id, 1);
-          new JdbcTransactions(bank.pool)
-              .run(other -> new Outbox().withRowLocks().enqueue(other, id, 1));
-          Session session = bank.entities.unwrap(Session.class);
-          session.setHibernateFlushMode(FlushMode.MANUAL);
-          bank.outbox().withRowLocks().enqueue(id, 1);
-          assertFalse(bank.isLocked("account", "id", id));
-          session.setHibernateFlushMode(FlushMode.COMMIT);
-          session.doWork(own -> new Outbox().withRowLocks().enqueue(own, id, 1));
-          assertTrue(bank.isLocked("account", "id", id));
-          assertEquals(0, bank.balance(tx, id));
-        });
+    bank.rolledBack(tx -> {
+      bank.entities.find(Account.class, id);
+      bank.outbox().withRowLocks().enqueue(id, 1);
+      bank.credit(tx, id);
+      bank.outbox().withoutRowLocks().enqueue(id, 1);
+      new JdbcTransactions(bank.pool)
+          .run(other -> new Outbox().withRowLocks().enqueue(other, id, 1));
+      Session session = bank.entities.unwrap(Session.class);
+      session.setHibernateFlushMode(FlushMode.MANUAL);
+      bank.outbox().withRowLocks().enqueue(id, 1);
+      assertFalse(bank.isLocked("account", "id", id));
+      session.setHibernateFlushMode(FlushMode.COMMIT);
+      session.doWork(own -> new Outbox().withRowLocks().enqueue(own, id, 1));
+      assertTrue(bank.isLocked("account", "id", id));
+      assertEquals(0, bank.balance(tx, id));
+    });
   }
 
   @Test
   void entityListenerCanEnqueue() throws Exception {
-    bank.transactions.run(
-        tx -> {
-          bank.entities.find(Account.class, id).listener =
-              () -> bank.outbox().withRowLocks().enqueue(id, 1);
-          bank.credit(tx, id);
-        });
+    bank.transactions.run(tx -> {
+      bank.entities.find(Account.class, id).listener =
+          () -> bank.outbox().withRowLocks().enqueue(id, 1);
+      bank.credit(tx, id);
+    });
     String messages = "select count(*) from outbox.message where topic = ?";
     assertEquals(2, bank.outside.queryForObject(messages, int.class, id));
     assertEquals(1, bank.committedBalance(id));
@@ -83,24 +81,22 @@ class JpaLocksTest {
   void entitiesCanBeCompletedAfterTheEnqueue() throws Exception {
     Card issued = issue();
     var account = new Account();
-    bank.transactions.run(
-        tx -> {
-          Card changed = bank.entities.find(Card.class, issued.id);
-          changed.account = null;
-          bank.outbox().withRowLocks().enqueue(id, 1);
-          assertTrue(bank.isLocked("card", "issuer", issued.id.issuer()));
-          changed.account = bank.entities.find(Account.class, id);
-        });
-    bank.transactions.run(
-        tx -> {
-          bank.entities.find(Card.class, issued.id).account = account;
-          account.id = bank.outbox().withRowLocks().enqueue(id, 1).toString();
-          assertTrue(bank.isLocked("card", "issuer", issued.id.issuer()));
-          bank.entities.persist(account);
-          bank.outbox().withRowLocks().enqueue(id, 1);
-          assertEquals(
-              0, Server.column(tx, "select 1 from account where id = '" + account.id + "'").size());
-        });
+    bank.transactions.run(tx -> {
+      Card changed = bank.entities.find(Card.class, issued.id);
+      changed.account = null;
+      bank.outbox().withRowLocks().enqueue(id, 1);
+      assertTrue(bank.isLocked("card", "issuer", issued.id.issuer()));
+      changed.account = bank.entities.find(Account.class, id);
+    });
+    bank.transactions.run(tx -> {
+      bank.entities.find(Card.class, issued.id).account = account;
+      account.id = bank.outbox().withRowLocks().enqueue(id, 1).toString();
+      assertTrue(bank.isLocked("card", "issuer", issued.id.issuer()));
+      bank.entities.persist(account);
+      bank.outbox().withRowLocks().enqueue(id, 1);
+      assertEquals(
+          0, Server.column(tx, "select 1 from account where id = '" + account.id + "'").size());
+    });
     String version = "select version from card where account_id = ?";
     assertEquals(1, bank.outside.queryForObject(version, int.class, account.id));
   }
@@ -122,11 +118,10 @@ class JpaLocksTest {
   @Test
   void tableThatCannotBeLockedOnlyWarns() throws Exception {
     try (var log = new LogLines("Summary")) {
-      bank.transactions.run(
-          tx -> {
-            bank.entities.remove(bank.entities.find(Bank.Summary.class, id));
-            bank.outbox().withRowLocks().enqueue(id, 1);
-          });
+      bank.transactions.run(tx -> {
+        bank.entities.remove(bank.entities.find(Bank.Summary.class, id));
+        bank.outbox().withRowLocks().enqueue(id, 1);
+      });
       assertTrue(log.has("Hint: call EntityManager.flush()"));
     }
     assertTrue(bank.outside.queryForList("select 1 from account where id = ?", id).isEmpty());
@@ -134,11 +129,10 @@ class JpaLocksTest {
 
   private Card issue() throws SQLException {
     var card = new Card();
-    bank.transactions.run(
-        tx -> {
-          card.account = bank.entities.find(Account.class, id);
-          bank.entities.persist(card);
-        });
+    bank.transactions.run(tx -> {
+      card.account = bank.entities.find(Account.class, id);
+      bank.entities.persist(card);
+    });
     return card;
   }
 }

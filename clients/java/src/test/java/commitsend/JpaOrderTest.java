@@ -49,33 +49,30 @@ class JpaOrderTest {
   @Test
   void eventsHaveTheOrderOfTheUpdates() throws Exception {
     var rival =
-        new FutureTask<>(
-            () -> {
-              bank.transactions.run(tx -> change(2));
-              return null;
-            });
-    bank.transactions.run(
-        tx -> {
-          Isolation.READ_COMMITTED.set(tx);
-          change(1);
-          assertFalse(bank.isLocked("account", "id", id));
-          new Thread(rival).start();
-          rival.get();
+        new FutureTask<>(() -> {
+          bank.transactions.run(tx -> change(2));
+          return null;
         });
+    bank.transactions.run(tx -> {
+      Isolation.READ_COMMITTED.set(tx);
+      change(1);
+      assertFalse(bank.isLocked("account", "id", id));
+      new Thread(rival).start();
+      rival.get();
+    });
     assertEquals(1, bank.committedBalance(id));
     assertEquals(List.of("2", "1"), stored());
   }
 
   @Test
   void newTransactionCanChangeTheSameRow() throws Exception {
-    bank.transactions.run(
-        tx -> {
-          Isolation.READ_COMMITTED.set(tx);
-          change(1);
-          separately(() -> change(2));
-          assertEquals(List.of("2"), stored());
-          enqueue(3);
-        });
+    bank.transactions.run(tx -> {
+      Isolation.READ_COMMITTED.set(tx);
+      change(1);
+      separately(() -> change(2));
+      assertEquals(List.of("2"), stored());
+      enqueue(3);
+    });
     assertEquals(List.of("2", "1", "3"), stored());
   }
 
@@ -89,56 +86,51 @@ class JpaOrderTest {
 
   @Test
   void savepointDiscardsOnlyItsOwnMessages() throws Exception {
-    bank.transactions.run(
-        tx -> {
-          Savepoint first = tx.setSavepoint();
-          change(1);
-          tx.rollback(first);
-          enqueue(2);
-          Savepoint released = tx.setSavepoint();
-          enqueue(3);
-          tx.releaseSavepoint(released);
-          Savepoint afterWrite = tx.setSavepoint();
-          // This writes the held messages, and the rollback undoes that too.
-          bank.outbox().enqueueOnce(Message.of(id, 4), id, Duration.ofHours(1));
-          tx.rollback(afterWrite);
-          enqueue(5);
-          Savepoint last = tx.setSavepoint();
-          enqueue(6);
-          tx.rollback(last);
-        });
+    bank.transactions.run(tx -> {
+      Savepoint first = tx.setSavepoint();
+      change(1);
+      tx.rollback(first);
+      enqueue(2);
+      Savepoint released = tx.setSavepoint();
+      enqueue(3);
+      tx.releaseSavepoint(released);
+      Savepoint afterWrite = tx.setSavepoint();
+      // This writes the held messages, and the rollback undoes that too.
+      bank.outbox().enqueueOnce(Message.of(id, 4), id, Duration.ofHours(1));
+      tx.rollback(afterWrite);
+      enqueue(5);
+      Savepoint last = tx.setSavepoint();
+      enqueue(6);
+      tx.rollback(last);
+    });
     assertEquals(List.of("2", "3", "5"), stored());
   }
 
   @Test
   void commitOnTheConnectionLosesNoMessage() throws Exception {
-    bank.transactions.run(
-        tx -> {
-          change(1);
-          tx.commit();
-        });
+    bank.transactions.run(tx -> {
+      change(1);
+      tx.commit();
+    });
     assertEquals(List.of("1"), stored());
   }
 
   @Test
   void messageIsCheckedAtOnceAndStoredAsItWas() throws Exception {
-    bank.rolledBack(
-        tx -> {
-          change(1);
-          var error =
-              assertThrows(DataAccessException.class, () -> bank.outbox().enqueue("a b", 1));
-          assertEquals(List.of("22023"), Errors.sqlStates(error).toList());
-        });
+    bank.rolledBack(tx -> {
+      change(1);
+      var error = assertThrows(DataAccessException.class, () -> bank.outbox().enqueue("a b", 1));
+      assertEquals(List.of("22023"), Errors.sqlStates(error).toList());
+    });
     var returned = new UUID[1];
-    bank.transactions.run(
-        tx -> {
-          bank.credit(tx, id);
-          byte[] payload = {'1'};
-          Message message = Message.of(id, payload).key("k").type("t").delay(Duration.ofHours(1));
-          returned[0] = bank.outbox().enqueue(message);
-          payload[0] = '2';
-          message.key("other").header("x", "y");
-        });
+    bank.transactions.run(tx -> {
+      bank.credit(tx, id);
+      byte[] payload = {'1'};
+      Message message = Message.of(id, payload).key("k").type("t").delay(Duration.ofHours(1));
+      returned[0] = bank.outbox().enqueue(message);
+      payload[0] = '2';
+      message.key("other").header("x", "y");
+    });
     String sql =
         "select concat_ws(' ', id, key, headers, deliver_after > now()) from outbox.message where"
             + " topic = ?";
@@ -150,57 +142,54 @@ class JpaOrderTest {
 
   @Test
   void everyKindOfEnqueueKeepsItsTurn() throws Exception {
-    bank.transactions.run(
-        tx -> {
-          change(1);
-          bank.outbox().enqueueMany(List.of(Message.of(id, 2), Message.of(id, 3)));
-          bank.outbox().withoutRowLocks().enqueue(id, 4);
-          bank.outbox().setTimer(Timer.after(id, Duration.ofHours(1), Message.of(id, 0)));
-          assertFalse(bank.isLocked("account", "id", id));
-          UUID once = bank.outbox().enqueueOnce(Message.of(id, 5), id, Duration.ofHours(1));
-          assertEquals(once, bank.outbox().enqueueOnce(Message.of(id, 0), id, Duration.ofHours(1)));
-          assertTrue(bank.isLocked("account", "id", id));
-          TransactionSynchronizationManager.registerSynchronization(
-              new TransactionSynchronization() {
-                @Override
-                public void beforeCommit(boolean readOnly) {
-                  enqueue(6);
-                }
-              });
-          bank.entities.find(Account.class, id).listener = () -> enqueue(7);
-        });
+    bank.transactions.run(tx -> {
+      change(1);
+      bank.outbox().enqueueMany(List.of(Message.of(id, 2), Message.of(id, 3)));
+      bank.outbox().withoutRowLocks().enqueue(id, 4);
+      bank.outbox().setTimer(Timer.after(id, Duration.ofHours(1), Message.of(id, 0)));
+      assertFalse(bank.isLocked("account", "id", id));
+      UUID once = bank.outbox().enqueueOnce(Message.of(id, 5), id, Duration.ofHours(1));
+      assertEquals(once, bank.outbox().enqueueOnce(Message.of(id, 0), id, Duration.ofHours(1)));
+      assertTrue(bank.isLocked("account", "id", id));
+      TransactionSynchronizationManager.registerSynchronization(
+          new TransactionSynchronization() {
+            @Override
+            public void beforeCommit(boolean readOnly) {
+              enqueue(6);
+            }
+          });
+      bank.entities.find(Account.class, id).listener = () -> enqueue(7);
+    });
     assertEquals(List.of("1", "2", "3", "4", "5", "6", "7", "7"), stored());
   }
 
   @Test
   void helpersSeeHeldMessages() throws Exception {
-    bank.rolledBack(
-        tx -> {
-          OutboxRecorder recorder = OutboxRecorder.start(new Outbox(), tx);
-          TestOutbox kit = TestOutbox.start(new Outbox(), bank.transactions);
-          change(1);
-          assertEquals(1, recorder.messages().size());
-          change(2);
-          assertEquals(2, kit.enqueued().size());
-        });
+    bank.rolledBack(tx -> {
+      OutboxRecorder recorder = OutboxRecorder.start(new Outbox(), tx);
+      TestOutbox kit = TestOutbox.start(new Outbox(), bank.transactions);
+      change(1);
+      assertEquals(1, recorder.messages().size());
+      change(2);
+      assertEquals(2, kit.enqueued().size());
+    });
   }
 
   @Test
   void withoutAChangeItWritesAtOnceUntilLookingCostsTooMuch() throws Exception {
     String count = "select count(*) from outbox.message where topic = '" + id + "'";
-    bank.transactions.run(
-        tx -> {
-          bank.entities.find(Account.class, id);
-          enqueue(0);
-          assertEquals(List.of("1"), Server.column(tx, count));
-          for (int n = 1; n < 200; n++) {
-            var account = new Account();
-            account.id = id + n;
-            bank.entities.persist(account);
-            enqueue(n);
-          }
-          assertTrue(Integer.parseInt(Server.column(tx, count).get(0)) < 200);
-        });
+    bank.transactions.run(tx -> {
+      bank.entities.find(Account.class, id);
+      enqueue(0);
+      assertEquals(List.of("1"), Server.column(tx, count));
+      for (int n = 1; n < 200; n++) {
+        var account = new Account();
+        account.id = id + n;
+        bank.entities.persist(account);
+        enqueue(n);
+      }
+      assertTrue(Integer.parseInt(Server.column(tx, count).get(0)) < 200);
+    });
     assertEquals(IntStream.range(0, 200).mapToObj(String::valueOf).toList(), stored());
   }
 

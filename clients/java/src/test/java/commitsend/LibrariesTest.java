@@ -180,20 +180,19 @@ class LibrariesTest {
 
   @Test
   void kitStaysInsideARollbackFixture() throws Exception {
-    bank.rolledBack(
-        tx -> {
-          TestOutbox kit =
-              library == Library.JDBC
-                  ? TestOutbox.start(outbox, tx)
-                  : TestOutbox.start(outbox, bank.transactions);
-          kit.subscribe(this::creditAndFailOnce, id);
-          outbox.enqueue(tx, id, 1);
-          bank.credit(tx, id);
-          assertThrows(IOException.class, kit::drain);
-          assertEquals(1, bank.balance(tx, id));
-          assertEquals(1, kit.drainTwice());
-          assertEquals(2, bank.balance(tx, id));
-        });
+    bank.rolledBack(tx -> {
+      TestOutbox kit =
+          library == Library.JDBC
+              ? TestOutbox.start(outbox, tx)
+              : TestOutbox.start(outbox, bank.transactions);
+      kit.subscribe(this::creditAndFailOnce, id);
+      outbox.enqueue(tx, id, 1);
+      bank.credit(tx, id);
+      assertThrows(IOException.class, kit::drain);
+      assertEquals(1, bank.balance(tx, id));
+      assertEquals(1, kit.drainTwice());
+      assertEquals(2, bank.balance(tx, id));
+    });
     assertEquals(0, bank.committedBalance(id));
     assertEquals(0, rows("message", "topic"));
   }

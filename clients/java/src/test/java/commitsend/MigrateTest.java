@@ -32,14 +32,13 @@ class MigrateTest {
     DataSource shared = server.create();
     List<Callable<Object>> calls =
         List.of(shared, shared, server.create()).stream()
-            .<Callable<Object>>map(
-                pool ->
-                    () -> {
-                      outbox.migrate(pool);
-                      try (Connection connection = pool.getConnection()) {
-                        return outbox.withoutTransactionCheck().enqueue(connection, "t", 1);
-                      }
-                    })
+            .<Callable<Object>>map(pool ->
+                () -> {
+                  outbox.migrate(pool);
+                  try (Connection connection = pool.getConnection()) {
+                    return outbox.withoutTransactionCheck().enqueue(connection, "t", 1);
+                  }
+                })
             .toList();
     var threads = Executors.newCachedThreadPool();
     for (var call : threads.invokeAll(calls)) {

@@ -92,11 +92,10 @@ class MySqlTest {
       execute(rival, "update slot set n = n + 1 where id > 1");
       execute(tx, "update slot set n = n + 1 where id = 1");
       var waiting =
-          new FutureTask<Void>(
-              () -> {
-                execute(rival, "update slot set n = n + 1 where id = 1");
-                return null;
-              });
+          new FutureTask<Void>(() -> {
+            execute(rival, "update slot set n = n + 1 where id = 1");
+            return null;
+          });
       new Thread(waiting).start();
       try {
         execute(tx, "update slot set n = n + 1 where id = 2");
@@ -191,15 +190,14 @@ class MySqlTest {
     jdbc.update("insert into outbox_inbox values (?, 'old', '2000-01-01')", name);
     var builder = source.builder(new Inbox(name, transactions)).inboxRetention(Duration.ofDays(1));
     var consumer =
-        builder.start(
-            (message, tx) -> {
-              var effect = new SpringTest.Effect();
-              effect.test = name;
-              entities.persist(effect);
-              effect.value = "attempt " + message.attempt();
-              new SpringOutbox(pool, outbox).enqueue("orders", message.attempt());
-              assertEquals(2, message.attempt());
-            });
+        builder.start((message, tx) -> {
+          var effect = new SpringTest.Effect();
+          effect.test = name;
+          entities.persist(effect);
+          effect.value = "attempt " + message.attempt();
+          new SpringOutbox(pool, outbox).enqueue("orders", message.attempt());
+          assertEquals(2, message.attempt());
+        });
     try (consumer) {
       source.send("k", "1").join();
       String both = "select 1 from outbox_inbox_pruned join outbox_inbox_consumer using (consumer)";
@@ -220,16 +218,15 @@ class MySqlTest {
     var consumer =
         source
             .builder(inbox)
-            .start(
-                (message, tx) -> {
-                  attempts.add(message.attempt());
-                  Database.addEffect(tx, name, "a");
-                  switch (attempts.size()) {
-                    case 1 -> deadlock(tx);
-                    case 2 -> execute(tx, "kill connection_id()");
-                    default -> {}
-                  }
-                });
+            .start((message, tx) -> {
+              attempts.add(message.attempt());
+              Database.addEffect(tx, name, "a");
+              switch (attempts.size()) {
+                case 1 -> deadlock(tx);
+                case 2 -> execute(tx, "kill connection_id()");
+                default -> {}
+              }
+            });
     try (consumer) {
       source.send("k", "1");
       Database.until(() -> !effects().isEmpty());
@@ -247,15 +244,14 @@ class MySqlTest {
             .builder(inbox)
             .maxAttempts(2)
             .onDeadLetter(letter -> letters.countDown())
-            .start(
-                (message, tx) -> {
-                  if (message.json(Integer.class) == 1) {
-                    throw new IllegalStateException(TEXT);
-                  }
-                  assertEquals(
-                      1213, assertThrows(SQLException.class, () -> deadlock(tx)).getErrorCode());
-                  Database.addEffect(tx, name, "after the deadlock");
-                });
+            .start((message, tx) -> {
+              if (message.json(Integer.class) == 1) {
+                throw new IllegalStateException(TEXT);
+              }
+              assertEquals(
+                  1213, assertThrows(SQLException.class, () -> deadlock(tx)).getErrorCode());
+              Database.addEffect(tx, name, "after the deadlock");
+            });
     try (consumer) {
       source.send("k", "1").join();
       source.send("k", "2").join();

@@ -78,19 +78,18 @@ class QueueTest {
 
   private void fill(String key, int count) throws SQLException {
     ConsumerDatabase database = bystander();
-    database.transact(
-        tx -> {
-          for (int n = 0; n < count; n++) {
-            var envelope = new Envelope(Map.of(), null, MemorySource.bytes(key + n), "ce_", null);
-            envelope.id = UUID.randomUUID();
-            envelope.topic = "t";
-            envelope.key = MemorySource.bytes(key);
-            envelope.time = Instant.now();
-            var job = new Job(envelope, this, () -> {});
-            job.deferral = Deferral.WITHOUT_ERROR;
-            database.functions.defer(tx, job, false);
-          }
-        });
+    database.transact(tx -> {
+      for (int n = 0; n < count; n++) {
+        var envelope = new Envelope(Map.of(), null, MemorySource.bytes(key + n), "ce_", null);
+        envelope.id = UUID.randomUUID();
+        envelope.topic = "t";
+        envelope.key = MemorySource.bytes(key);
+        envelope.time = Instant.now();
+        var job = new Job(envelope, this, () -> {});
+        job.deferral = Deferral.WITHOUT_ERROR;
+        database.functions.defer(tx, job, false);
+      }
+    });
   }
 
   private void record(List<ReceivedMessage> messages) {

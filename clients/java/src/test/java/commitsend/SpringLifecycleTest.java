@@ -52,13 +52,12 @@ class SpringLifecycleTest {
     var mailer = new Mailer();
     context.registerBean(Mailer.class, () -> mailer);
     try (context) {
-      start(
-          () -> {
-            var consumer = builder().start((message, tx) -> context.publishEvent(message));
-            source.send("k", "1");
-            assertTrue(consumer.state.scheduler.isSuspendedAndIdle());
-            return consumer;
-          });
+      start(() -> {
+        var consumer = builder().start((message, tx) -> context.publishEvent(message));
+        source.send("k", "1");
+        assertTrue(consumer.state.scheduler.isSuspendedAndIdle());
+        return consumer;
+      });
       assertEquals("k", mailer.event.get().keyText());
     }
     assertTrue(mailer.stoppedAfterConsumer);
@@ -67,13 +66,12 @@ class SpringLifecycleTest {
   @Test
   void consumerThatBlocksTheStartStillRuns() {
     try (context) {
-      start(
-          () -> {
-            var consumer = builder().start((message, tx) -> {});
-            source.send("k", "1").thenRunAsync(consumer::close);
-            assertDoesNotThrow(consumer::await);
-            return consumer;
-          });
+      start(() -> {
+        var consumer = builder().start((message, tx) -> {});
+        source.send("k", "1").thenRunAsync(consumer::close);
+        assertDoesNotThrow(consumer::await);
+        return consumer;
+      });
     }
   }
 
@@ -81,13 +79,12 @@ class SpringLifecycleTest {
   void startThatWaitsForAHandlerContinuesAtTheDeadline() {
     try (context;
         var log = new LogLines(name)) {
-      start(
-          () -> {
-            var consumer = builder().start((message, tx) -> {});
-            consumer.state.readyDeadlineNanos = System.nanoTime();
-            source.send("k", "1").join();
-            return consumer;
-          });
+      start(() -> {
+        var consumer = builder().start((message, tx) -> {});
+        consumer.state.readyDeadlineNanos = System.nanoTime();
+        source.send("k", "1").join();
+        return consumer;
+      });
       assertTrue(log.has("the application has not started"));
     }
   }

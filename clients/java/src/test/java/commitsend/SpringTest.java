@@ -227,11 +227,10 @@ class SpringTest {
     try (var other = poolWithoutAutoCommit()) {
       var outbox = new SpringOutbox(other, new Outbox());
       new TransactionTemplate(manager)
-          .executeWithoutResult(
-              status -> {
-                new JdbcTemplate(other).execute("select 1");
-                assertThrows(NoTransactionException.class, () -> outbox.enqueue(name, 1));
-              });
+          .executeWithoutResult(status -> {
+            new JdbcTemplate(other).execute("select 1");
+            assertThrows(NoTransactionException.class, () -> outbox.enqueue(name, 1));
+          });
     }
   }
 

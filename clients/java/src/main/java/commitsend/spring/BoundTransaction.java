@@ -50,10 +50,8 @@ final class BoundTransaction {
     return holder() != null
         && (isManaged()
             || TransactionSynchronizationManager.getResourceMap().keySet().stream()
-                .noneMatch(
-                    key ->
-                        key instanceof DataSource other
-                            && new BoundTransaction(other).isManaged()));
+                .noneMatch(key ->
+                    key instanceof DataSource other && new BoundTransaction(other).isManaged()));
   }
 
   /** JpaTransactionManager's connection has neither of these two flags. */
