@@ -146,7 +146,7 @@ fn modules_that_need_the_brokers_belong_to_a_suite_that_builds_them() {
     let found = output(git().args(grep)).unwrap();
     let items = found
         .lines()
-        .filter(|line| !line.contains("cfg(") && *line != "--");
+        .filter(|line| !line.contains("cfg(") && *line != "--" && !line.starts_with("use "));
     for item in items {
         let module = item
             .strip_prefix("mod ")
