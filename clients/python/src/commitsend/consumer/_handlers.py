@@ -135,8 +135,10 @@ def _typed(
         try:
             value = read(message)
         except (ValueError, RecursionError) as error:
+            # Python's own text has the stack's size, which would split one cause into many.
+            cause = error if isinstance(error, ValueError) else "maximum recursion depth exceeded"
             raise Permanent(
-                f'the payload of event type "{event_type}" is not a valid {name}: {error}'
+                f'the payload of event type "{event_type}" is not a valid {name}: {cause}'
             ) from error
         if not isinstance(value, bytes | str):
             check_numbers(event_type, message.payload, value, numbers)
