@@ -89,6 +89,11 @@ def lacks_connection(error: BaseException) -> bool:
     return any(each in text for each in _NO_CONNECTION_LEFT)
 
 
+def stable_text(error: Exception) -> str:
+    """Python's text of a deep recursion has the stack's size, which splits one cause into many."""
+    return "maximum recursion depth exceeded" if isinstance(error, RecursionError) else str(error)
+
+
 def describe(error: BaseException) -> str:
     """Returns the type, text and notes of `error`, even if its `__str__` fails."""
     return "".join(traceback.format_exception_only(original(error))).strip()

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 from typing import Any, TypeVar, get_type_hints
 
 from .._message import require_type
-from ._errors import Permanent, UnknownType
+from ._errors import Permanent, UnknownType, stable_text
 from ._numbers import OnInexactNumber, check_numbers, require_policy
 from ._payloads import payload_reader
 from ._received import ReceivedMessage
@@ -135,8 +135,7 @@ def _typed(
         try:
             value = read(message)
         except (ValueError, RecursionError) as error:
-            # Python's own text has the stack's size, which would split one cause into many.
-            cause = error if isinstance(error, ValueError) else "maximum recursion depth exceeded"
+            cause = stable_text(error)
             raise Permanent(
                 f'the payload of event type "{event_type}" is not a valid {name}: {cause}'
             ) from error

@@ -9,7 +9,7 @@ from typing import Any
 from uuid import UUID
 
 from .._envelope import TYPE
-from ._errors import Permanent
+from ._errors import Permanent, stable_text
 from ._numbers import OnInexactNumber, check_numbers, require_policy
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -74,7 +74,7 @@ class ReceivedMessage:
         try:
             value = json.loads(self.payload, parse_float=Decimal if decimal else None)
         except (ValueError, ArithmeticError, RecursionError) as error:
-            raise Permanent(f"the payload is not valid JSON: {error}") from error
+            raise Permanent(f"the payload is not valid JSON: {stable_text(error)}") from error
         if not decimal:
             check_numbers(self.type, self.payload, value, on_inexact_number)
         return value
