@@ -124,8 +124,8 @@ def test_driver_passes_the_suite(driver, empty):
 
 
 @pytest.mark.parametrize("empty", ["postgres"], indirect=True)
-def test_own_driver_for_sqlx_07_passes_the_suite(empty):
-    cargo("run", "--", empty, cwd=locked("sqlx07"))
+def test_own_driver_passes_the_suite(empty):
+    cargo("run", "--", empty, cwd=locked("own"))
 
 
 def test_lite_runs_with_its_oldest_rust_and_dependencies(repository, tmp_path):  # noqa: F811

@@ -31,7 +31,7 @@ pub enum Dialect {
 /// A transaction, or a connection that is in one. Implement it on a wrapper to add a driver.
 ///
 /// For a consumer or `TestOutbox::start`, also implement [`Database`] on a wrapper of your pool. In
-/// the repository, `clients/rust/drivers/sqlx07` adds sqlx 0.7 in 20 lines.
+/// the repository, `clients/rust/drivers/own` implements both.
 pub trait Driver: Send {
     /// Returns the kind of its server.
     fn dialect(&self) -> Dialect;

@@ -1,9 +1,9 @@
 use commitsend::{Dialect, Driver, Reply, Row};
 use sqlx::{Executor, PgConnection, Row as _, postgres::PgRow};
 
-pub struct Sqlx07<T>(pub T); // `Sqlx07(&mut *tx)`, or `Sqlx07(tx)`.
+pub struct OwnDriver<T>(pub T); // `OwnDriver(&mut *tx)`, or `OwnDriver(tx)`.
 
-impl<T: std::ops::DerefMut<Target = PgConnection> + Send> Driver for Sqlx07<T> {
+impl<T: std::ops::DerefMut<Target = PgConnection> + Send> Driver for OwnDriver<T> {
     fn dialect(&self) -> Dialect {
         Dialect::Postgres
     }

@@ -1,20 +1,20 @@
-//! `sqlx07 URL` runs the suite in an empty database. `driver.rs` shows how to add a driver.
+//! `own URL` runs the suite in an empty database. `driver.rs` shows how to add a driver.
 
 mod driver;
 #[path = "../../../tests/client/driver_suite.rs"]
 mod suite;
 
 use commitsend::{Database, Reply};
-use driver::Sqlx07;
+use driver::OwnDriver;
 use sqlx::{PgPool, Postgres, Transaction};
 
 struct Pool(PgPool);
 
 impl Database for Pool {
-    type Transaction = Sqlx07<Transaction<'static, Postgres>>;
+    type Transaction = OwnDriver<Transaction<'static, Postgres>>;
 
     fn begin(&self) -> Reply<'_, Self::Transaction> {
-        Box::pin(async move { Ok(Sqlx07(self.0.begin().await?)) })
+        Box::pin(async move { Ok(OwnDriver(self.0.begin().await?)) })
     }
 
     fn commit(&self, tx: Self::Transaction) -> Reply<'_, ()> {
