@@ -1,5 +1,6 @@
 """The tests of each client package in the releases from 1.1.0 on pass with the current package."""
 
+import json
 import os
 import re
 import shutil
@@ -58,6 +59,11 @@ def tree(release: str, repository: str, tmp_path: Path) -> Path:  # noqa: F811
 
 def test_package_passes_the_tests_of_a_release(package: Path, release: str, tree: Path) -> None:
     directory = tree / "clients" / package.name
+    if package.name == "typescript":
+        # Its tests import a class that a later Kysely has moved.
+        manifest = json.loads(run("git", "show", f"{release}:./package.json", cwd=package))
+        kysely = f"kysely@{manifest['devDependencies']['kysely']}"
+        run("npm", "install", "--package-lock-only", "-DE", kysely, cwd=directory, **DOWNLOADS)
     conflicts = CONFLICTS.get((release, package.name))
     if conflicts is None:
         run(directory / "check", "test", **DOWNLOADS)

@@ -13,13 +13,15 @@ import * as withPrisma from "commitsend/prisma";
 import { drizzle as drizzleMySql } from "drizzle-orm/mysql2";
 import { drizzle } from "drizzle-orm/node-postgres";
 import knex from "knex";
-import { Migrator } from "kysely";
 import mysql from "mysql2/promise";
 import pg from "pg";
 import { PrismaClient as MySqlClient } from "../build/prisma-mysql/index.js";
 import { PrismaClient } from "../build/prisma/index.js";
 import { open } from "./libraries.mjs";
 import { custom } from "./scenarios.mjs";
+
+// Kysely 0.29 moved it.
+const { Migrator } = await import("kysely/migration").catch(() => import("kysely"));
 
 const { OUTBOX_TEST_POSTGRES_URL: POSTGRES, OUTBOX_TEST_MYSQL_URL: MYSQL } = process.env;
 const ANYWHERE = { allowAutocommit: true };
