@@ -17,7 +17,8 @@
   </licenses>
 
   <properties>
-    <maven.compiler.release>25</maven.compiler.release>
+    <!-- Spring Boot 3.0 cannot read class files of Java 25, even when it runs on it. -->
+    <maven.compiler.release>17</maven.compiler.release>
     <maven.deploy.skip>true</maven.deploy.skip>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <excludedGroups>long</excludedGroups>
