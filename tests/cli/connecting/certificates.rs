@@ -27,7 +27,7 @@ fn version_1(name: &str) -> [String; 3] {
     let mut authority = CertificateParams::default();
     authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     authority.distinguished_name.push(DnType::CommonName, "ca");
-    let generate = || KeyPair::generate().expect("a key");
+    let generate = || KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let authority = CertifiedIssuer::self_signed(authority, generate()).expect("signed");
     let key = generate();
 
