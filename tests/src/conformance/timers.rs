@@ -12,6 +12,7 @@ use outbox_core::{
     AuditFilter, Finding, Message, OCCURRENCE_HEADER, Pending, Severity, StoreError, StoredTimer,
     Timer, TimerQuery,
 };
+use sqlx::mysql::MySqlDatabaseError;
 use uuid::Uuid;
 
 use super::stage::*;
@@ -95,6 +96,23 @@ async fn set(f: &dyn Timers, timer: Timer) -> Uuid {
 
 async fn cancel(f: &dyn Timers, name: &str) -> bool {
     f.cancel_timer(name, End::Commit).await.expect("cancel")
+}
+
+/// Cancels a timer that a relay may be firing. If InnoDB purges the fired rows while two calls still
+/// wait for them, both get a gap lock, and one is rolled back. That one has cancelled nothing.
+async fn cancel_beside_a_relay(f: &dyn Timers, name: &str) -> bool {
+    match f.cancel_timer(name, End::Commit).await {
+        Err(StoreError::Outage(cause)) if is_mysql_deadlock(cause.downcast_ref()) => false,
+        result => result.expect("cancel"),
+    }
+}
+
+fn is_mysql_deadlock(error: Option<&sqlx::Error>) -> bool {
+    const DEADLOCK: u16 = 1213;
+    error
+        .and_then(sqlx::Error::as_database_error)
+        .and_then(|error| error.try_downcast_ref::<MySqlDatabaseError>())
+        .is_some_and(|error| error.number() == DEADLOCK)
 }
 
 async fn stored(f: &dyn Timers, name: &str) -> Option<(StoredTimer, Message)> {
@@ -253,7 +271,7 @@ pub async fn racing_cancels_and_two_relays_agree_on_each_timer(f: &dyn Timers) {
         for name in &names {
             set(f, due(name)).await;
         }
-        let cancels = join_all(names[..4].iter().map(|name| cancel(f, name)));
+        let cancels = join_all(names[..4].iter().map(|name| cancel_beside_a_relay(f, name)));
         let fires = join_all(stores.iter().map(|store| store.fire_timers()));
         let (in_time, fires) = join(cancels, fires).await;
         fired += fires
