@@ -13,6 +13,7 @@ on_each_server! {
     lost_runs_or_head_stop_delivery_until_adoption,
     retention_keeps_a_row_that_replaced_another,
     destination_without_its_declaration_resumes_at_its_cursor,
+    leader_of_a_destination_that_was_deleted_with_its_routes_passes_no_message,
     lost_gaps_are_found_again,
 }
 
@@ -121,6 +122,24 @@ async fn destination_without_its_declaration_resumes_at_its_cursor(flavor: Flavo
     let mut session = lead_all(&f, "d").await;
     assert_eq!(topics(&mut *session, 2).await, ["new"; 2]);
     assert_eq!(errors(&f).await, [""; 0]);
+}
+
+/// Declaring another destination makes the leader read the routes again.
+async fn leader_of_a_destination_that_was_deleted_with_its_routes_passes_no_message(
+    flavor: Flavor,
+) {
+    let f = MySqlFixture::new(flavor).await;
+    let mut session = deliver_ten(&f).await;
+    let truncate = "set foreign_key_checks = 0; truncate outbox_destination; \
+                    truncate outbox_route; set foreign_key_checks = 1";
+    f.db.run(truncate).await;
+    let other = [destination("other", &["other"])];
+    f.store.declare(&other).await.expect("declare");
+    f.enqueue(messages("new", 2)).await.expect("enqueue");
+    let error = session.page(PageLimit::default()).await.expect_err("ends");
+    assert!(error.to_string().contains("routes have changed"), "{error}");
+    let mut session = lead_all(&f, "d").await;
+    assert_eq!(topics(&mut *session, 2).await, ["new"; 2]);
 }
 
 /// Many gaps are rows of their own, except beside a relay that does not know that table.

@@ -254,8 +254,10 @@ impl Session for MySqlSession {
             let (version, name) = (&progress.routes_version, &self.lease.destination);
             self.routes = self.store.routes(&mut db, version, name).await?;
             let before = std::mem::replace(&mut self.own_routes, self.routes.of(name));
-            if self.own_routes.reach_back(&before, self.read_to) {
-                // Skipped messages have got delivery records, which only a new session loads.
+            // Only a new session loads the delivery records that skipped messages have got, and
+            // checks whether a destination without routes still exists.
+            let has_lost_all = self.own_routes.is_empty() && !before.is_empty();
+            if has_lost_all || self.own_routes.reach_back(&before, self.read_to) {
                 return Err(other(CONTEXT, "the destination's routes have changed"));
             }
         }

@@ -43,6 +43,10 @@ impl Routes {
         Ok(Self { version, all })
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
     /// Returns whether any destination covers the message.
     pub(crate) fn cover(&self, topic: &str, seq: Seq) -> bool {
         self.all.iter().any(|route| route.covers(topic, seq))

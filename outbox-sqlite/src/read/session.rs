@@ -10,6 +10,7 @@ use outbox_core::{
 };
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection, SqliteConnection};
 
+use super::lease::lost;
 use super::opening::load;
 use super::recovery::{Anchor, recover};
 use super::requested::requests;
@@ -148,6 +149,10 @@ impl Session for SqliteSession {
             .await
             .map_err(|e| failed(CONTEXT, e))?;
         self.anchor.check(&mut tx).await?;
+        // Without its routes, a destination would pass its messages.
+        if !preconditions::is_declared(&mut tx, destination).await? {
+            return Err(lost(&self.lease));
+        }
         preconditions::check_rows(&mut tx, destination).await?;
         self.routes = Routes::read(&mut tx, self.read_to).await?;
         self.unrouted

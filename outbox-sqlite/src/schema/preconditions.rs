@@ -18,6 +18,8 @@ const IS_INTACT: &str = "SELECT EXISTS (SELECT 1 FROM sqlite_schema s, pragma_ta
      WHERE s.type = 'table' AND s.name = 'outbox_message' AND s.sql LIKE '%autoincrement%' \
        AND c.name = 'seq' AND c.pk)";
 
+const IS_DECLARED: &str = "SELECT EXISTS (SELECT 1 FROM outbox_destination WHERE name = ?)";
+
 /// The first destination, or destination `?1`, that lacks a row, and what that row is.
 const DELETED_ROW: &str = "SELECT name, part FROM (SELECT d.name, CASE \
        WHEN NOT EXISTS (SELECT 1 FROM outbox_progress WHERE destination = d.name) THEN 'the cursor' \
@@ -42,6 +44,17 @@ pub(crate) async fn deleted_row(
     let found = query.fetch_optional(connection).await;
     let found: Option<(String, String)> = found.map_err(|e| failed(CONTEXT, e))?;
     Ok(found.map(|(name, part)| format!("{part} of destination {name:?} was deleted")))
+}
+
+/// Returns whether `destination` has its own row. Without that, nothing shows which other rows it
+/// should have.
+pub(crate) async fn is_declared(
+    connection: &mut SqliteConnection,
+    destination: &str,
+) -> Result<bool, StoreError> {
+    let query = sqlx::query_scalar(IS_DECLARED).bind(destination.to_owned());
+    let is_declared = query.fetch_one(connection).await;
+    is_declared.map_err(|e| failed(CONTEXT, e))
 }
 
 /// Stops `destination` if one of its rows was deleted.

@@ -105,6 +105,22 @@ async fn destination_that_was_deleted_by_hand_resumes_at_its_cursor() {
 }
 
 #[tokio::test]
+async fn leader_of_a_destination_that_was_deleted_with_its_routes_passes_no_message() {
+    let f = fixture().await;
+    let mut session = lead_all(&f, "d").await;
+    run(
+        &f,
+        "PRAGMA foreign_keys = off; DELETE FROM outbox_destination; DELETE FROM outbox_route;
+         PRAGMA foreign_keys = on",
+    )
+    .await;
+    f.enqueue(messages("t", 3)).await.expect("enqueue");
+    let error = session.page(PageLimit::default()).await.expect_err("ends");
+    assert!(matches!(error, StoreError::LeaseLost { .. }), "{error}");
+    read(&mut *lead_all(&f, "d").await, 3).await;
+}
+
+#[tokio::test]
 async fn relay_and_writers_follow_a_replaced_file() {
     let f = fixture().await;
     let mut session = lead_all(&f, "d").await;
