@@ -26,7 +26,7 @@ OLDEST = [
     "psycopg2-binary==2.9.13",
     "pydantic==2.14.0",
     "pymysql==1.1.0",
-    "sqlalchemy[asyncio]==2.0.44",
+    "sqlalchemy[asyncio]==2.0.41",
 ]
 
 
