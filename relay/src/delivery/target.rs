@@ -95,6 +95,13 @@ impl Target {
         &mut self.lane_mut(attempt).jobs
     }
 
+    /// Returns the queue for a retry that joins it. Its wait is timed, because no further records
+    /// are read until it has left or has a new record.
+    pub fn queue_retry(&mut self, now: Instant) -> &mut VecDeque<Job> {
+        self.retries_since.get_or_insert(now);
+        &mut self.retry.jobs
+    }
+
     /// Sets when both lanes may continue.
     pub fn resume_at(&mut self, at: Instant) {
         (self.first.resume_at, self.retry.resume_at) = (at, at);
@@ -258,10 +265,10 @@ impl Table {
         for (attempt, mut job) in jobs {
             job.ticket.target = self.of(&job.message, None, now);
             let target = &mut self.targets[job.ticket.target];
-            if attempt == Attempt::Retry {
-                target.retries_since.get_or_insert(now);
+            match attempt {
+                Attempt::Retry => target.queue_retry(now).push_back(job),
+                _ => target.first.jobs.push_back(job),
             }
-            target.jobs(attempt).push_back(job);
         }
     }
 

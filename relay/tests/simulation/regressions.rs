@@ -1,6 +1,6 @@
 //! Seeds that reach a rare case, which the default seeds do not.
 
-use crate::{pipelining, stores, violations};
+use crate::{pipelining, random, stores, violations};
 
 #[test]
 fn outage_beside_a_call_that_times_out_pauses_only_for_its_backoff() {
@@ -55,4 +55,14 @@ fn relay_resolves_its_alert_on_a_store_that_it_leaves_to_the_owner() {
 #[test]
 fn visit_that_waited_for_its_turn_does_not_blame_a_store_for_its_server() {
     assert_eq!(stores::violations(21_307), "");
+}
+
+#[test]
+fn retries_that_a_call_left_untried_do_not_hold_up_a_scheduled_message() {
+    assert_eq!(violations(&random::plan(2_724_554_474)), "");
+}
+
+#[test]
+fn retries_that_a_call_left_untried_do_not_hold_up_another_target() {
+    assert_eq!(violations(&random::plan(101_566)), "");
 }

@@ -122,8 +122,9 @@ impl Delivery {
             if has_expired(&message, now.wall) {
                 self.expire(&message, ticket);
             } else if message.attempts > 0 || target.evidence.get(message.seq).is_some() {
-                target.retries_since.get_or_insert(now.at);
-                target.retry.jobs.push_back(Job { message, ticket });
+                target
+                    .queue_retry(now.at)
+                    .push_back(Job { message, ticket });
             } else {
                 first_attempts.push(Job { message, ticket });
             }

@@ -389,13 +389,10 @@ impl Delivery {
                 && job.ticket.stage.hold() != Hold::Parked
                 && (job.message.attempts > 0 || target.evidence.get(job.message.seq).is_some())
                 && (call.attempt == Attempt::Retry || job.ticket.stage.is_pinned());
-            target
-                .jobs(if is_retry {
-                    Attempt::Retry
-                } else {
-                    Attempt::First
-                })
-                .push_front(job);
+            match is_retry {
+                true => target.queue_retry(now.at).push_front(job),
+                false => target.first.jobs.push_front(job),
+            }
         }
         if !tally.stopped.is_empty() {
             self.sweep(
