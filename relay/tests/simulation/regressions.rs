@@ -66,3 +66,8 @@ fn retries_that_a_call_left_untried_do_not_hold_up_a_scheduled_message() {
 fn retries_that_a_call_left_untried_do_not_hold_up_another_target() {
     assert_eq!(violations(&random::plan(101_566)), "");
 }
+
+#[test]
+fn slow_retries_hold_up_the_records_of_other_targets_only_once() {
+    assert_eq!(violations(&random::plan(6_823)), "");
+}

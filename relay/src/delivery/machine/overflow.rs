@@ -44,7 +44,11 @@ impl Delivery {
         let has_others = !self.targets.naming.is_one() || target.state == State::Failing;
         let troubled = target.troubled_since.into_iter().chain(calling).min();
         let troubled = troubled.filter(|_| has_others);
-        let behind_at = [troubled, target.retries_since].map(|since| Some(since? + TARGET_GRACE));
+        // Retries that join a slow call's queue get only what is left of that call's grace.
+        let retrying = target.retry.call.and_then(|call| self.calls.get(&call));
+        let retries = (target.retries_since)
+            .map(|since| retrying.map_or(since, |call| since.min(call.began)));
+        let behind_at = [troubled, retries].map(|since| Some(since? + TARGET_GRACE));
         let [first_is_behind, retry_is_behind] =
             behind_at.map(|at| at.is_some_and(|at| at <= now.at));
         let backs_off = target.failures > 0 && target.retries_since.is_some();
