@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use outbox_core::fleet::{RelayConfig, Roster};
-use outbox_core::{Visit, Visitor};
+use outbox_core::{Visit, Visited, Visitor};
 use tokio::time::{Instant, sleep_until};
 
 use super::set::{StoreHandle, lock};
@@ -71,11 +71,15 @@ impl Members {
         before.max_by_key(|visitor| (weight(store, &visitor.instance), &visitor.instance))
     }
 
-    /// Returns whether another relay of the group delivers in this one's place.
-    fn has_stand_in(&self, store: &str, visit: &Visit) -> bool {
-        let mut leaders = visit.destinations.iter().flat_map(|found| &found.owner);
-        leaders.any(|leader| *leader != self.me && self.live().contains(leader))
-            && self.serving(store, visit).is_none()
+    /// Returns whether another relay of the group delivers in this one's place, or may be about to.
+    fn may_have_stand_in(&self, store: &str, visit: &Visit) -> bool {
+        let live = self.live();
+        let may_be_taken = |found: &Visited| match &found.owner {
+            Some(leader) => *leader != self.me && live.contains(leader),
+            // A relay opens the store before it claims the leases.
+            None => found.has_work && live.len() > 1,
+        };
+        visit.destinations.iter().any(may_be_taken) && self.serving(store, visit).is_none()
     }
 
     /// Returns what the anchors last showed; `None` in a single run, which visits none.
@@ -156,7 +160,7 @@ impl Anchors {
                         *known = known.take().or(peer.and_then(|peer| peer.config.clone()));
                     }
                     // The stand-in takes this visit for a request to hand the store over.
-                    if members.has_stand_in(&store.name, &visit) {
+                    if members.may_have_stand_in(&store.name, &visit) {
                         store.nudge.notify_one();
                     }
                     anchors.push((store, visit.roster));

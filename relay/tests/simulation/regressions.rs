@@ -71,3 +71,8 @@ fn retries_that_a_call_left_untried_do_not_hold_up_another_target() {
 fn slow_retries_hold_up_the_records_of_other_targets_only_once() {
     assert_eq!(violations(&random::plan(6_823)), "");
 }
+
+#[test]
+fn owner_takes_over_an_anchor_that_another_relay_is_just_opening() {
+    assert_eq!(stores::violations(22_212), "");
+}
