@@ -64,7 +64,7 @@ impl Broker for Triage {
                     if !evidence.convicts(message) {
                         failure.class = Class::Outage;
                     }
-                    evidence.suspect(message.seq, Arc::default(), Instant::now());
+                    evidence.suspect(message, Arc::default(), Instant::now());
                 }
                 Outcome::Untried => {}
                 _ => drop(evidence.forget(message.seq)),

@@ -24,6 +24,9 @@ pub(crate) struct Evidence {
 /// A message that has failed.
 #[derive(Debug)]
 pub(crate) struct Suspect {
+    /// With the key, it names the message's target.
+    pub topic: Arc<str>,
+    pub key: Option<Arc<str>>,
     /// [`Evidence::passes`] at its last failure.
     passes: u64,
     /// Its first failure.
@@ -94,11 +97,19 @@ impl Evidence {
     }
 
     /// Records a failure. Returns `None` if there is no room for another suspect.
-    pub fn suspect(&mut self, seq: Seq, error: Arc<str>, now: Instant) -> Option<&mut Suspect> {
+    pub fn suspect(
+        &mut self,
+        message: &Pending,
+        error: Arc<str>,
+        now: Instant,
+    ) -> Option<&mut Suspect> {
+        let seq = message.seq;
         if self.suspects.len() >= SUSPECTS_MAX && !self.suspects.contains_key(&seq) {
             return None;
         }
-        let suspect = self.suspects.entry(seq).or_insert(Suspect {
+        let suspect = self.suspects.entry(seq).or_insert_with(|| Suspect {
+            topic: message.topic.clone(),
+            key: message.key.clone(),
             passes: 0,
             since: now,
             error: error.clone(),
@@ -128,9 +139,12 @@ impl Evidence {
         self.suspects.remove(&seq)
     }
 
-    /// Removes all suspects, which may now belong to other targets.
-    pub fn release(&mut self) -> BTreeMap<Seq, Suspect> {
-        std::mem::take(&mut self.suspects)
+    /// Removes the suspects that now belong to other targets.
+    pub fn release(&mut self, has_moved: impl Fn(&Suspect) -> bool) -> Vec<(Seq, Suspect)> {
+        let moved = self
+            .suspects
+            .extract_if(.., |_, suspect| has_moved(suspect));
+        moved.collect()
     }
 
     /// Adds a suspect that was [released](Self::release). Only later passes count against it.

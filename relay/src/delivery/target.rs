@@ -4,11 +4,11 @@
 //! possibly several times. If a failing target's backlog has a message as large as a page, other
 //! messages' first attempts can be late after a long outage of that target.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::ops::{Index, IndexMut};
 use std::sync::Arc;
 
-use outbox_core::{Attempt, PageLimit, Pending, Seq, Targets};
+use outbox_core::{Attempt, PageLimit, Pending, Targets};
 use tokio::time::Instant;
 
 use super::evidence::{Evidence, Suspect};
@@ -179,9 +179,6 @@ pub(super) struct Table {
     /// Targets that have changed since they were reviewed.
     pub changed: BTreeSet<TargetId>,
     timers: BTreeSet<(Instant, TargetId)>,
-    /// Suspects from before the naming changed. Each joins its target when its message is next
-    /// seen.
-    pub unassigned: BTreeMap<Seq, Suspect>,
 }
 
 impl Table {
@@ -195,7 +192,6 @@ impl Table {
             ready: Default::default(),
             changed: BTreeSet::new(),
             timers: BTreeSet::new(),
-            unassigned: BTreeMap::new(),
         }
     }
 
@@ -233,15 +229,11 @@ impl Table {
     pub fn of(&mut self, message: &Pending, last: Option<TargetId>, now: Instant) -> TargetId {
         let name = self.naming.of(&message.topic, message.key.as_deref());
         let known = last.filter(|id| *self.name(*id) == name);
-        let id = known.unwrap_or_else(|| self.get(&name, now));
-        if let Some(suspect) = self.unassigned.remove(&message.seq) {
-            self.targets[id].evidence.adopt(message.seq, suspect);
-        }
-        id
+        known.unwrap_or_else(|| self.get(&name, now))
     }
 
-    /// Changes the naming, and moves every queued job to its new target. The jobs of a key were in
-    /// one queue, so they stay in order.
+    /// Changes the naming, and moves every suspect and queued job to its new target. The jobs of a
+    /// key were in one queue, so they stay in order.
     pub fn rename(&mut self, naming: Targets, now: Instant) {
         let keeps_names = naming.clone().serial() == self.naming.clone().serial();
         self.naming = naming;
@@ -253,14 +245,23 @@ impl Table {
         if keeps_names {
             return;
         }
-        let mut jobs = Vec::new();
+        let (naming, mut suspects, mut jobs) = (self.naming.clone(), Vec::new(), Vec::new());
+        let name_of = |suspect: &Suspect| naming.of(&suspect.topic, suspect.key.as_deref());
         for id in self.all() {
             let target = &mut self.targets[id];
-            self.unassigned.append(&mut target.evidence.release());
+            suspects.extend(
+                target
+                    .evidence
+                    .release(|suspect| name_of(suspect) != target.name),
+            );
             for attempt in [Attempt::First, Attempt::Retry] {
                 jobs.extend(target.jobs(attempt).drain(..).map(|job| (attempt, job)));
             }
             self.changed.insert(id);
+        }
+        for (seq, suspect) in suspects {
+            let id = self.get(&name_of(&suspect), now);
+            self.targets[id].evidence.adopt(seq, suspect);
         }
         for (attempt, mut job) in jobs {
             job.ticket.target = self.of(&job.message, None, now);

@@ -76,3 +76,13 @@ fn slow_retries_hold_up_the_records_of_other_targets_only_once() {
 fn owner_takes_over_an_anchor_that_another_relay_is_just_opening() {
     assert_eq!(stores::violations(22_212), "");
 }
+
+#[test]
+fn division_of_another_topic_does_not_make_a_resent_message_fail_alone() {
+    assert_eq!(violations(&pipelining::busy(5_452)), "");
+}
+
+#[test]
+fn division_of_another_topic_does_not_end_an_outage_s_streak() {
+    assert_eq!(violations(&pipelining::busy(1_000_852)), "");
+}

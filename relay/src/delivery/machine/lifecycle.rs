@@ -72,7 +72,7 @@ impl Delivery {
     pub(super) fn forget(&mut self, target: Option<TargetId>, seq: Seq) {
         self.waiting.remove(&seq);
         let suspect = target.and_then(|id| self.targets[id].evidence.forget(seq));
-        if suspect.is_some() || self.targets.unassigned.remove(&seq).is_some() {
+        if suspect.is_some() {
             self.held.remove(seq);
             self.targets.changed.extend(target);
         }

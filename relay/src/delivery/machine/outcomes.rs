@@ -276,7 +276,7 @@ impl Delivery {
             Class::Outage => false,
         };
         let (mut since, mut wait) = (None, limits::HELD_RETRY_STEP);
-        if let Some(suspect) = evidence.suspect(seq, error.clone(), now.at) {
+        if let Some(suspect) = evidence.suspect(message, error.clone(), now.at) {
             suspect.is_rejected = is_rejection;
             suspect.goes_alone |= ended_connection;
             hold_ends = suspect.hold_ends.or(hold_ends);
