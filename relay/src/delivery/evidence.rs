@@ -34,8 +34,6 @@ pub(crate) struct Suspect {
     pub error: Arc<str>,
     /// Its last failure had an unknown cause.
     pub is_rejected: bool,
-    /// It has ended a connection, and gets a call of its own.
-    pub goes_alone: bool,
     /// From then on its rejections use attempts without evidence.
     pub hold_ends: Option<Instant>,
 }
@@ -114,7 +112,6 @@ impl Evidence {
             since: now,
             error: error.clone(),
             is_rejected: false,
-            goes_alone: false,
             hold_ends: None,
         });
         (suspect.passes, suspect.error) = (self.passes, error);

@@ -86,3 +86,8 @@ fn division_of_another_topic_does_not_make_a_resent_message_fail_alone() {
 fn division_of_another_topic_does_not_end_an_outage_s_streak() {
     assert_eq!(violations(&pipelining::busy(1_000_852)), "");
 }
+
+#[test]
+fn large_message_that_ends_connections_dies_although_it_waits_in_the_store() {
+    assert_eq!(violations(&random::plan(1_007_647)), "");
+}

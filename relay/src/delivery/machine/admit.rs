@@ -71,9 +71,7 @@ impl Delivery {
         outbox_core::capture::admit(message);
         let target = self.targets.of(message, *last, now.at);
         *last = Some(target);
-        let suspect = self.targets[target].evidence.get(message.seq);
-        let goes_alone =
-            message.unreadable.is_some() || suspect.is_some_and(|suspect| suspect.goes_alone);
+        let goes_alone = message.unreadable.is_some() || self.isolated.contains(&message.seq);
         self.enter(message, stage);
         self.serial += 1;
         Ticket {
@@ -99,6 +97,7 @@ impl Delivery {
             // Nothing waits, so records that are remembered were deleted by hand.
             self.held.clear();
             self.waiting.clear();
+            self.isolated.clear();
         }
         let (mut last, mut first_attempts) = (None, Vec::new());
         for Waiting {

@@ -71,6 +71,7 @@ impl Delivery {
     /// Forgets the failures of a message that no longer waits.
     pub(super) fn forget(&mut self, target: Option<TargetId>, seq: Seq) {
         self.waiting.remove(&seq);
+        self.isolated.remove(&seq);
         let suspect = target.and_then(|id| self.targets[id].evidence.forget(seq));
         if suspect.is_some() {
             self.held.remove(seq);

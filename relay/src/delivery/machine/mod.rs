@@ -28,7 +28,7 @@ mod requests;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -168,6 +168,9 @@ pub(super) struct Delivery {
     /// Messages whose records in the store are outdated, because they are or were jobs.
     tracked: HashSet<Seq>,
     held: Held,
+    /// Messages that may have ended a connection. Each gets a call of its own, also after a wait in
+    /// the store. Otherwise the search would begin again each time, and never convict one.
+    isolated: BTreeSet<Seq>,
     max_hold: Option<Duration>,
     /// Up to this seq, a delivery record may be an earlier relay's.
     first_cursor: Seq,
@@ -230,6 +233,7 @@ impl Delivery {
             pinned: 0,
             tracked: HashSet::new(),
             held: Held::default(),
+            isolated: BTreeSet::new(),
             max_hold: None,
             first_cursor: opened.cursor,
             waiting: BTreeMap::new(),

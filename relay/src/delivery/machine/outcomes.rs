@@ -235,6 +235,10 @@ impl Delivery {
         call.tickets
             .iter_mut()
             .for_each(|ticket| ticket.call_size_max = call_size_max);
+        if call_size_max == Some(1) && self.isolated.len() < limits::SUSPECTS_MAX {
+            let seqs = call.batch.messages.iter().map(|message| message.seq);
+            self.isolated.extend(seqs);
+        }
         Ok(false)
     }
 
@@ -278,7 +282,6 @@ impl Delivery {
         let (mut since, mut wait) = (None, limits::HELD_RETRY_STEP);
         if let Some(suspect) = evidence.suspect(message, error.clone(), now.at) {
             suspect.is_rejected = is_rejection;
-            suspect.goes_alone |= ended_connection;
             hold_ends = suspect.hold_ends.or(hold_ends);
             suspect.hold_ends = hold_ends;
             (since, wait) = (Some(suspect.since), suspect.wait(now.at));
