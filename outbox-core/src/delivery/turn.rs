@@ -129,7 +129,8 @@ pub struct Requested {
     pub topic: Arc<str>,
     /// Its key.
     pub key: Option<Arc<str>>,
-    /// Its delivery record, if any.
+    /// Its delivery record, if any. In a resend, a sent message that had a due time has one as if it
+    /// were dead, because otherwise its key's marker would seem to cover it.
     pub exception: Option<Exception>,
 }
 

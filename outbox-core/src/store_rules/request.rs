@@ -2,7 +2,8 @@
 
 use std::collections::HashSet;
 
-use crate::delivery::{RequestAction, Requested};
+use crate::Exception;
+use crate::delivery::{Request, RequestAction, Requested};
 use crate::message::limits::REQUEST_MESSAGES_MAX;
 use crate::message::{DeliveryState, Seq};
 
@@ -68,6 +69,43 @@ impl Requested {
     pub fn is_unsent(&self) -> bool {
         let record = self.exception.as_ref();
         record.is_some_and(|record| record.state != DeliveryState::Discarded)
+    }
+
+    /// Returns the record from which a sent message is resent. It is like that of a dead message
+    /// that blocks no key.
+    #[doc(hidden)]
+    pub fn sent_record(&self) -> Exception {
+        Exception {
+            seq: self.seq,
+            topic: self.topic.clone(),
+            key: self.key.clone(),
+            state: DeliveryState::Dead,
+            attempts: 0,
+            next_attempt: None,
+            last_error: None,
+            redelivery: 0,
+            blocks_key: false,
+        }
+    }
+}
+
+impl Request {
+    /// Gives a [`Requested::sent_record`] to the sent messages of a resend that are among
+    /// `with_due_time`.
+    ///
+    /// The leader takes a message without a record for parked if it follows its key's marker. A
+    /// message with a due time is never parked, and only the store knows which those are.
+    #[doc(hidden)]
+    pub fn mark_sent(&mut self, with_due_time: &HashSet<Seq>, cursor: Seq) {
+        if self.action != RequestAction::Resend {
+            return;
+        }
+        for message in &mut self.messages {
+            let is_sent = message.exception.is_none() && message.seq <= cursor;
+            if is_sent && with_due_time.contains(&message.seq) {
+                message.exception = Some(message.sent_record());
+            }
+        }
     }
 }
 

@@ -299,7 +299,7 @@ impl Session for MySqlSession {
 
     async fn requests(&mut self) -> Result<Vec<Request>, StoreError> {
         let mut db = self.db("read operator requests").await?;
-        requested::requests(&mut db, &self.lease.destination).await
+        requested::requests(&mut db, &self.lease.destination, self.settled).await
     }
 
     /// The transaction is one packet unless it is large, so a frozen relay holds no lock.

@@ -3,7 +3,7 @@
 //! Rows are read first and their messages fetched by constant seqs, so that only the partitions
 //! they lie in are opened.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use chrono::{DateTime, Utc};
 use outbox_core::{
@@ -286,25 +286,27 @@ pub(crate) async fn requests(session: &mut PostgresSession) -> Result<Vec<Reques
         }
         let action = RequestAction::from_word(word)
             .ok_or_else(|| corrupt(doing, format!("unknown action {word:?}")))?;
-        let mut messages = requested(session, &seqs).await?;
+        let (mut messages, with_due_time) = requested(session, &seqs).await?;
         if row.get(4) {
             messages.retain(Requested::is_unsent);
         }
-        requests.push(Request {
+        let mut request = Request {
             id,
             action,
             messages,
             rate: row.get::<Option<i32>, _>(3).map(i32::unsigned_abs),
-        });
+        };
+        request.mark_sent(&with_due_time, session.cursor);
+        requests.push(request);
     }
     Ok(requests)
 }
 
-/// The messages of one request; those that are not retained are left out.
+/// Returns the retained messages of one request, and the seqs of those with a due time.
 async fn requested(
     session: &mut PostgresSession,
     seqs: &[Seq],
-) -> Result<Vec<Requested>, StoreError> {
+) -> Result<(Vec<Requested>, HashSet<Seq>), StoreError> {
     let doing = "read operator requests";
     let sql = heads_of_seqs(session.store.schema(), seqs);
     let heads = sqlx::query(AssertSqlSafe(sql))
@@ -329,7 +331,9 @@ async fn requested(
         .fetch_all(&mut *session.connection)
         .await
         .or_store(doing)?;
-    rows.iter().map(read_requested).collect()
+    let messages = rows.iter().map(read_requested).collect::<Result<_, _>>()?;
+    let with_due_time = heads.iter().filter(|row| row.get("has_due_time"));
+    Ok((messages, with_due_time.map(|row| row.get(0)).collect()))
 }
 
 /// Converts a column to text lossily, because a `SQL_ASCII` database accepts any bytes.

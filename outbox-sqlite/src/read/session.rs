@@ -262,7 +262,7 @@ impl Session for SqliteSession {
     async fn requests(&mut self) -> Result<Vec<Request>, StoreError> {
         let begun = self.connection.begin().await;
         let mut tx = begun.map_err(|e| failed("read operator requests", e))?;
-        let requests = requests(&mut tx, &self.lease.destination).await?;
+        let requests = requests(&mut tx, &self.lease.destination, self.settled).await?;
         tx.rollback()
             .await
             .map_err(|e| failed("read operator requests", e))?;

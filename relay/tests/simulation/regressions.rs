@@ -91,3 +91,8 @@ fn division_of_another_topic_does_not_end_an_outage_s_streak() {
 fn large_message_that_ends_connections_dies_although_it_waits_in_the_store() {
     assert_eq!(violations(&random::plan(1_007_647)), "");
 }
+
+#[test]
+fn resend_of_a_scheduled_message_is_applied_while_its_key_has_a_marker() {
+    assert_eq!(violations(&random::plan(1_009_970)), "");
+}

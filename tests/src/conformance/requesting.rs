@@ -152,6 +152,22 @@ pub async fn a_resend_of_a_sent_message_raises_its_redelivery(f: &dyn Fixture) {
     assert_eq!(status(f).await.destinations[0].retrying, 0);
 }
 
+/// Without a record, the leader would take the message for parked if its key has a marker.
+pub async fn resend_shows_that_a_message_with_a_due_time_was_sent(f: &dyn Fixture) {
+    let mut session = lead_all(f, "d").await;
+    let mut messages = keyed("t", "k", 3);
+    for message in &mut messages[1..] {
+        message.deliver_after = Some(now());
+    }
+    f.enqueue(messages).await.expect("enqueue");
+    let all = read(&mut *session, 3).await;
+    session.settle(&through(all[1].seq)).await.expect("settle");
+    ask(f, RequestAction::Resend, ids(&all)).await;
+    let request = session.requests().await.expect("requests").remove(0);
+    let with_record = request.messages.iter().filter(|m| m.exception.is_some());
+    assert_eq!(Vec::from_iter(with_record.map(|m| m.seq)), [all[1].seq]);
+}
+
 /// What is written is what comes back.
 pub async fn a_resend_of_a_dead_message_gives_it_fresh_attempts(f: &dyn Fixture) {
     let (mut session, all) = sent(f, 1).await;

@@ -306,9 +306,12 @@ pub(crate) fn lengths_of_seqs(schema: &str, seqs: &[Seq]) -> String {
     in_schema(&everywhere(lengths, &seqs_predicate(seqs)), schema)
 }
 
-/// Seq, topic and key of these seqs.
+/// Seq, topic and key of these seqs, and whether each has a due time.
 pub(crate) fn heads_of_seqs(schema: &str, seqs: &[Seq]) -> String {
-    let heads = everywhere("select m.seq, m.topic, m.key", &seqs_predicate(seqs));
+    let heads = everywhere(
+        "select m.seq, m.topic, m.key, m.deliver_after is not null as has_due_time",
+        &seqs_predicate(seqs),
+    );
     in_schema(
         &format!("select distinct * from ({heads}) heads order by seq"),
         schema,

@@ -116,7 +116,7 @@ impl Delivery {
         let raised = request.clamp(1, i64::from(i32::MAX)) as u32;
         let mut row = match &requested.exception {
             None if self.is_yet_to_be_sent(requested) => return,
-            None => sent(requested),
+            None => requested.sent_record(),
             Some(row) => row.clone(),
         };
         match row.state {
@@ -198,19 +198,4 @@ fn key_of(requested: &Requested) -> Option<KeyRef> {
         topic: requested.topic.clone(),
         key: requested.key.clone()?,
     })
-}
-
-/// Returns a row for a sent message. It is like that of a dead message that blocks no key.
-fn sent(requested: &Requested) -> Exception {
-    Exception {
-        seq: requested.seq,
-        topic: requested.topic.clone(),
-        key: requested.key.clone(),
-        state: DeliveryState::Dead,
-        attempts: 0,
-        next_attempt: None,
-        last_error: None,
-        redelivery: 0,
-        blocks_key: false,
-    }
 }

@@ -364,7 +364,17 @@ impl Tables {
                     .collect(),
                 rate: rows.resend_rate,
             });
-        requests.collect()
+        let mut requests: Vec<_> = requests.collect();
+        for request in &mut requests {
+            let seqs = request.messages.iter().map(|message| message.seq);
+            let has_due_time = |seq: &Seq| {
+                self.committed(*seq)
+                    .is_some_and(|m| m.deliver_after.is_some())
+            };
+            let with_due_time = seqs.filter(has_due_time).collect();
+            request.mark_sent(&with_due_time, rows.cursor);
+        }
+        requests
     }
 }
 
