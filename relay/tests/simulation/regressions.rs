@@ -96,3 +96,13 @@ fn large_message_that_ends_connections_dies_although_it_waits_in_the_store() {
 fn resend_of_a_scheduled_message_is_applied_while_its_key_has_a_marker() {
     assert_eq!(violations(&random::plan(1_009_970)), "");
 }
+
+#[test]
+fn call_that_outlasts_a_takeover_is_no_unexplained_duplicate() {
+    assert_eq!(violations(&pipelining::busy(1_002_477)), "");
+}
+
+#[test]
+fn leader_that_a_clock_jump_has_deposed_may_repeat_a_settled_message() {
+    assert_eq!(violations(&pipelining::busy(1_005_711)), "");
+}

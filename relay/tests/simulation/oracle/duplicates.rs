@@ -20,7 +20,7 @@ pub fn check(case: &Case) {
                 )
             };
             let state = case.states(seq).iter().rfind(|s| s.0 <= at);
-            if state.is_some_and(|s| s.0 < at && is_final(s.1)) {
+            if state.is_some_and(|s| s.0 < at && is_final(s.1)) && !was_deposed(case, call) {
                 report("after it was settled");
             }
             if redelivery > 0
@@ -55,7 +55,23 @@ fn may_repeat(case: &Case, first: &Call, second: &Call) -> bool {
         true => &case.interruptions,
         false => &case.failures,
     };
-    causes.touches(first.start, second.start) || has_lapsed(case, first)
+    // A frozen relay's call can begin before its successor's, and end after it.
+    let (from, until) = (first.start.min(second.start), first.start.max(second.start));
+    causes.touches(from, until) || has_lapsed(case, first)
+}
+
+/// Returns whether another relay's clock has jumped and taken the lease, so recently that the
+/// caller's next heartbeat has not shown that yet.
+fn was_deposed(case: &Case, call: &Call) -> bool {
+    let mut claims = case.history.claims.iter();
+    let Some(claim) = claims.find(|claim| claim.epoch > call.epoch) else {
+        return false;
+    };
+    let has_jumped = case.plan.incidents.iter().any(|&(at, incident)| {
+        matches!(incident, Incident::Jump(..))
+            && (at..=case.plan.next_heartbeat(at)).contains(&claim.at)
+    });
+    has_jumped && (claim.at..=case.plan.next_heartbeat(claim.at)).contains(&call.start)
 }
 
 /// Returns whether the lease ran out after a failure of the store, before a heartbeat could renew it.
