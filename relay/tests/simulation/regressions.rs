@@ -106,3 +106,8 @@ fn call_that_outlasts_a_takeover_is_no_unexplained_duplicate() {
 fn leader_that_a_clock_jump_has_deposed_may_repeat_a_settled_message() {
     assert_eq!(violations(&pipelining::busy(1_005_711)), "");
 }
+
+#[test]
+fn targets_that_fall_behind_one_after_another_each_hold_the_cursor() {
+    assert_eq!(violations(&random::plan(1_891_683_069)), "");
+}

@@ -11,6 +11,8 @@ use crate::trace::{Call, Fate};
 
 /// The longest wait at a healthy target: 2 s for other targets, and the polls.
 const HEALTHY: Millis = 2_500;
+/// How long a target that falls behind holds the cursor, before its messages get records.
+const GRACE: Millis = 2_000;
 /// The longest wait at a target where messages fail, before [`PER_MESSAGE`] is added.
 const AMONG_FAILURES: Millis = 10_000;
 const PER_MESSAGE: Millis = 20;
@@ -24,6 +26,7 @@ const SHARED_CALL_FACTOR: Millis = 4;
 /// What the bounds of one target depend on.
 struct Target<'a> {
     case: &'a Case<'a>,
+    number: usize,
     seqs: Vec<Seq>,
     /// Time that does not count.
     pauses: Spans,
@@ -47,6 +50,7 @@ pub fn check(case: &Case) {
         });
         let target = Target {
             case,
+            number,
             seqs,
             pauses: pauses(case, number),
             outages: outages(case, number),
@@ -96,7 +100,7 @@ impl Target<'_> {
 
     fn bound(&self, ready: Millis, tried: Millis) -> Millis {
         if !self.failures.touches(ready.saturating_sub(RECOVERY), tried) {
-            return HEALTHY;
+            return HEALTHY + GRACE * self.further_graces(ready, tried);
         }
         let (plan, mut waiting, mut largest) = (self.case.plan, 0, 1);
         for &seq in &self.seqs {
@@ -114,6 +118,21 @@ impl Target<'_> {
             true => AMONG_FAILURES + SMALL_PAGES.1 * waiting,
             false => AMONG_FAILURES + PER_MESSAGE * waiting,
         }
+    }
+
+    /// Returns how many other targets have fallen behind one after another, beyond the first.
+    fn further_graces(&self, ready: Millis, tried: Millis) -> Millis {
+        let (plan, route) = (self.case.plan, self.case.route);
+        let (mut ailing, mut begun) = (0, 0);
+        for other in (0..plan.target_count(route)).filter(|other| *other != self.number) {
+            let spells = plan.spells.iter().filter(|s| s.covers(route, other));
+            let during = spells.filter(|s| s.from < tried && ready < s.until);
+            if let Some(from) = during.map(|spell| spell.from).min() {
+                ailing += 1;
+                begun += Millis::from(from > ready);
+            }
+        }
+        begun.min(Millis::saturating_sub(ailing, 1))
     }
 
     fn deadline(&self, ready: Millis, bound: Millis) -> Millis {
