@@ -1,6 +1,6 @@
 //! Seeds that reach a rare case, which the default seeds do not.
 
-use crate::{pipelining, random, stores, violations};
+use crate::{deploys, pipelining, random, stores, violations};
 
 #[test]
 fn outage_beside_a_call_that_times_out_pauses_only_for_its_backoff() {
@@ -110,4 +110,9 @@ fn leader_that_a_clock_jump_has_deposed_may_repeat_a_settled_message() {
 #[test]
 fn targets_that_fall_behind_one_after_another_each_hold_the_cursor() {
     assert_eq!(violations(&random::plan(1_891_683_069)), "");
+}
+
+#[test]
+fn unrouted_alert_counts_a_rare_topic_beside_a_busy_one() {
+    assert_eq!(deploys::violations(6_200), "");
 }

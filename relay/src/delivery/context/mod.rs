@@ -195,7 +195,8 @@ impl Context {
         };
         let text = format!(
             "{} message(s) of topic {:?} (seq {} to {}){others} match no destination. Hint: \
-             check for a mistyped topic or a missing destination",
+             check for a mistyped topic or a missing destination. `outbox unrouted list` shows \
+             every such topic",
             most.count, most.topic, most.first, most.last
         );
         self.alerts

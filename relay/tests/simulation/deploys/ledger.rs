@@ -9,6 +9,9 @@ use crate::plan::Millis;
 /// A copy that was sent this shortly before a kill or a change of topics may be repeated.
 const UNSETTLED: Millis = 1_500;
 
+/// The relays send each alert at most this often.
+const NOTICE_INTERVAL: Millis = 1_000;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rule {
     /// A message reaches a broker, or an alert says why it does not.
@@ -62,8 +65,13 @@ impl Ledger<'_> {
                 // It restarted after the topic was withdrawn, and ended before it could lead.
                 _ => !last.topics.contains(&message.topic) && self.was_too_late(message.replica),
             };
-            let mut alerts = self.trace.alerts.iter();
-            is_excluded && alerts.any(|(_, text)| text.contains(&message.topic))
+            // A notice stands for all unrouted messages since the last one, and names one topic.
+            let is_reported = |(at, text): &(Millis, String)| {
+                let sums_up = (message.at..message.at + NOTICE_INTERVAL * 2).contains(at)
+                    && text.contains("`outbox unrouted list`");
+                sums_up || text.contains(&message.topic)
+            };
+            is_excluded && self.trace.alerts.iter().any(is_reported)
         };
         let mut all = self.trace.messages.iter();
         let lost = all.find(|message| !sent.contains(&message.seq) && !is_explained(message))?;

@@ -18,7 +18,7 @@ use crate::{repeat_seeds, run_seeds};
 /// Seeds of the core.
 const SEEDS: u64 = 4;
 
-fn violations(seed: u64) -> String {
+pub fn violations(seed: u64) -> String {
     let plan = Plan::draw(seed);
     let Some(trace) = without_panic(|| run(&plan, Rules::Fleet)) else {
         return "  the run panicked\n".into();
