@@ -116,3 +116,13 @@ fn targets_that_fall_behind_one_after_another_each_hold_the_cursor() {
 fn unrouted_alert_counts_a_rare_topic_beside_a_busy_one() {
     assert_eq!(deploys::violations(6_200), "");
 }
+
+#[test]
+fn topic_s_alert_outlasts_the_first_of_two_unavailable_partitions() {
+    assert_eq!(violations(&pipelining::busy(1_008_079)), "");
+}
+
+#[test]
+fn topic_s_alert_outlasts_a_failing_partition_beside_an_unavailable_one() {
+    assert_eq!(violations(&random::plan(2_001_224)), "");
+}

@@ -56,11 +56,18 @@ impl Held {
         self.last_error.as_deref().unwrap_or_default()
     }
 
-    pub fn remove(&mut self, seq: Seq) {
-        if self.seqs.remove(&seq) && self.is_stuck(seq) {
-            let others = self.stuck.iter().filter(|stuck| stuck.seq != seq);
-            self.stuck = others.cloned().collect();
-        }
+    /// Returns whether `seq` was the last stuck message of its topic.
+    fn remove(&mut self, seq: Seq) -> bool {
+        let stuck = self
+            .seqs
+            .remove(&seq)
+            .then(|| self.stuck.iter().find(|s| s.seq == seq));
+        let Some(topic) = stuck.flatten().map(|stuck| stuck.topic.clone()) else {
+            return false;
+        };
+        let others = self.stuck.iter().filter(|stuck| stuck.seq != seq);
+        self.stuck = others.cloned().collect();
+        self.stuck_in(&topic) == 0
     }
 
     pub fn clear(&mut self) {
@@ -148,6 +155,16 @@ impl Delivery {
         streak.is_old |= is_old;
         streak.has_new_message |= !is_passed_over;
         streak.add(rejected, is_declared);
+    }
+
+    /// Records that a message is no longer held.
+    pub(super) fn end_hold(&mut self, seq: Seq) {
+        if self.held.remove(seq) {
+            // An alert names only a few messages. Other targets of the topic must get their place
+            // before it resolves.
+            let all = self.targets.all();
+            self.targets.changed.extend(all);
+        }
     }
 
     /// Records that a message has passed at the target.

@@ -74,7 +74,7 @@ impl Delivery {
         self.isolated.remove(&seq);
         let suspect = target.and_then(|id| self.targets[id].evidence.forget(seq));
         if suspect.is_some() {
-            self.held.remove(seq);
+            self.end_hold(seq);
             self.targets.changed.extend(target);
         }
     }

@@ -291,7 +291,7 @@ impl Delivery {
             hold_ends = (age >= max_hold).then_some(now.at);
         }
         if is_explained {
-            self.held.remove(seq);
+            self.end_hold(seq);
         } else if let Some(since) = since {
             self.hold((message, ticket), &error, (since, !is_rejection), now);
         }
