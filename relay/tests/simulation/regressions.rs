@@ -126,3 +126,8 @@ fn topic_s_alert_outlasts_the_first_of_two_unavailable_partitions() {
 fn topic_s_alert_outlasts_a_failing_partition_beside_an_unavailable_one() {
     assert_eq!(violations(&random::plan(2_001_224)), "");
 }
+
+#[test]
+fn relay_that_starts_without_its_store_waits_for_its_backoff_and_a_lease() {
+    assert_eq!(violations(&random::plan(1_003_361)), "");
+}

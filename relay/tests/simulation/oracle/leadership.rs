@@ -8,6 +8,9 @@ use crate::trace::{Call, Fate, History, Term};
 /// A route has a leader again within this time.
 pub const TAKEOVER: Millis = 10_000;
 
+/// The store calls of a relay that starts, which follow its backoff and the dead relay's lease.
+const START: Millis = 500;
+
 /// A leader whose broker has accepted nothing for this long may let another relay try.
 const STALL: Millis = 7_500;
 
@@ -27,7 +30,7 @@ pub fn check(case: &Case) {
         // A session that has failed also waits for its calls in progress.
         let in_progress = history.calls.iter().filter(|call| call.start <= from);
         let ended = in_progress.map(|call| call.end).fold(from, Millis::max);
-        if until > obstacles.restarting(ended, |start| start + TAKEOVER) {
+        if until > obstacles.restarting(ended, |start| start + TAKEOVER + START) {
             case.report(
                 Rule::Leaderless,
                 format!("no leader from {from} to {until}"),
