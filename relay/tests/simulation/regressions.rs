@@ -131,3 +131,8 @@ fn topic_s_alert_outlasts_a_failing_partition_beside_an_unavailable_one() {
 fn relay_that_starts_without_its_store_waits_for_its_backoff_and_a_lease() {
     assert_eq!(violations(&random::plan(1_003_361)), "");
 }
+
+#[test]
+fn lease_that_was_claimed_during_a_freeze_can_lapse() {
+    assert_eq!(violations(&pipelining::busy(2_007_941)), "");
+}

@@ -57,7 +57,12 @@ fn may_repeat(case: &Case, first: &Call, second: &Call) -> bool {
     };
     // A frozen relay's call can begin before its successor's, and end after it.
     let (from, until) = (first.start.min(second.start), first.start.max(second.start));
-    causes.touches(from, until) || has_lapsed(case, first)
+    // A relay can claim a lease during its freeze, which is then not among the route's failures.
+    let is_frozen = case.plan.incidents.iter().any(|&(at, incident)| {
+        matches!(incident, Incident::Freeze(_, time) if at <= from && from <= at + time)
+    });
+    let is_takeover = is_frozen && first.epoch != second.epoch;
+    causes.touches(from, until) || is_takeover || has_lapsed(case, first)
 }
 
 /// Returns whether another relay's clock has jumped and taken the lease, so recently that the
