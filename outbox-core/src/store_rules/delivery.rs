@@ -25,7 +25,8 @@ pub fn is_attempt(record: &Exception) -> bool {
 /// Returns the status of a message at a destination.
 ///
 /// `record` is the state of its delivery record. `covered`: a route matches it. `passed`: the
-/// cursor is at or after it. `marked`: its key has a marker at or before it.
+/// cursor is at or after it. `marked`: its key has a marker at or before it, and it has no due
+/// time.
 pub fn message_status(record: Option<&str>, covered: bool, passed: bool, marked: bool) -> &str {
     match record {
         Some(state) => state,

@@ -85,7 +85,7 @@ impl CommitLedger for MySqlStore {
                       when {IS_ERASED} then 'discarded' \
                       when {SEQ} > {cursor} or {SEQ} >= (select k.from_seq from outbox_parked_key k \
                             where k.destination = {name} and k.topic = m.topic \
-                              and k.message_key = m.message_key) then 'waiting' \
+                              and k.message_key = m.message_key and m.deliver_after is null) then 'waiting' \
                       when {SEQ} > {sent} or {sent_by} < (select l.sent_at from outbox_sent_late l \
                             where l.destination = {name} and l.seq = {SEQ}) then 'sent_lately' \
                       else 'sent' end) \

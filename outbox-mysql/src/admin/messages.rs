@@ -107,6 +107,7 @@ pub(super) async fn detail(
     let rows: Vec<(String, Option<String>, bool, bool)> = db.all(query).await?;
     let statuses = rows.into_iter().map(|(name, state, passed, marked)| {
         let covered = routes.of(&name).cover(&found.topic, found.seq);
+        let marked = marked && found.deliver_after.is_none();
         (
             name,
             message_status(state.as_deref(), covered, passed, marked).to_owned(),

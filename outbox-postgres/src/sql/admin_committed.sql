@@ -42,15 +42,15 @@ select m.seq, m.id, m.topic, m.created_at,
                                     where s.destination = $1 and s.sent_at > $5)
             then 'sent'
             else 'sent_lately' end
-  from ((select seq, id, topic, key, created_at, xid, content_type, expires_at from {schema}.message
+  from ((select seq, id, topic, key, created_at, xid, content_type, deliver_after, expires_at from {schema}.message
           where seq between $2 and $3 order by seq limit $4)
         union all
-        (select seq, id, topic, key, created_at, xid, content_type, expires_at from {schema}.kept
+        (select seq, id, topic, key, created_at, xid, content_type, deliver_after, expires_at from {schema}.kept
           where seq between $2 and $3 order by seq limit $4)
          order by seq limit $4) m
   left join {schema}.progress p on p.destination = $1
   left join earlier e on true
   left join {schema}.delivery d on d.destination = $1 and d.seq = m.seq
   left join {schema}.parked_key k on k.destination = $1 and k.topic = m.topic and k.key = m.key
-        and k.from_seq <= m.seq
+        and k.from_seq <= m.seq and m.deliver_after is null
  order by m.seq

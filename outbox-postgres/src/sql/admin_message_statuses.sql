@@ -1,10 +1,14 @@
 -- Caller: message, messages. Locks: none. Index: primary keys and route_destination_idx.
 -- $1 seqs, $2 their topics, $3 their keys. The state comes from the delivery record, else from a
--- marker, else from the cursor and the gaps.
+-- marker, else from the cursor and the gaps. No marker covers a message with a due time.
 with progress as materialized (select * from {schema}.progress)
 select n.seq, d.name,
        case when e.state is not null then e.state
-            when k.from_seq is not null then 'parked_from'
+            when k.from_seq is not null
+                 and not exists (select from {schema}.message m where m.seq = n.seq and m.deliver_after is not null
+                                 union all
+                                 select from {schema}.kept m where m.seq = n.seq and m.deliver_after is not null)
+            then 'parked_from'
             when not exists (select from {schema}.route r
                               where r.destination = d.name and n.seq >= r.from_seq
                                 and (r.to_seq is null or n.seq <= r.to_seq) and n.topic like r.like_pattern)

@@ -94,7 +94,7 @@ impl CommitLedger for SqliteStore {
              LEFT JOIN outbox_progress p ON p.destination = ?1 \
              LEFT JOIN outbox_delivery d ON d.destination = ?1 AND d.seq = m.seq \
              LEFT JOIN outbox_parked_key k ON k.destination = ?1 AND k.topic = m.topic \
-                 AND k.key = m.key AND k.from_seq <= m.seq \
+                 AND k.key = m.key AND k.from_seq <= m.seq AND m.deliver_after IS NULL \
              WHERE m.seq BETWEEN ?2 AND ?3 ORDER BY m.seq LIMIT ?4"
         );
         let rows = sqlx::query(AssertSqlSafe(sql))

@@ -140,6 +140,7 @@ async fn statuses(
         let (name, cursor): (String, Seq) = (get(&row, 0)?, get(&row, 1)?);
         let (state, marked): (Option<&str>, bool) = (get(&row, 2)?, get(&row, 3)?);
         let covered = routes.cover_for(&name, &message.topic, message.seq);
+        let marked = marked && message.deliver_after.is_none();
         let status = message_status(state, covered, message.seq <= cursor, marked).to_owned();
         statuses.push((name, status));
     }

@@ -178,7 +178,7 @@ macro_rules! store_conformance {
                 a_request_raises_the_control_version,
                 a_request_brings_the_delivery_row,
                 a_resend_of_a_sent_message_raises_its_redelivery,
-                resend_shows_that_a_message_with_a_due_time_was_sent,
+                marker_covers_no_message_with_a_due_time,
                 a_resend_of_a_dead_message_gives_it_fresh_attempts,
                 a_discard_removes_the_row,
                 what_was_given_up_is_not_sent_before_the_relay_knows_of_it,

@@ -2,7 +2,7 @@
 
 use chrono::TimeDelta;
 use outbox_core::{
-    AuditFilter, DeliveryState, Edit, Exception, ExceptionFilter, PageLimit, Pending,
+    AuditFilter, DeliveryState, Edit, Exception, ExceptionFilter, Fate, PageLimit, Pending,
     RequestAction, Selection, Session, Settlement, StoreError,
 };
 
@@ -152,8 +152,8 @@ pub async fn a_resend_of_a_sent_message_raises_its_redelivery(f: &dyn Fixture) {
     assert_eq!(status(f).await.destinations[0].retrying, 0);
 }
 
-/// Without a record, the leader would take the message for parked if its key has a marker.
-pub async fn resend_shows_that_a_message_with_a_due_time_was_sent(f: &dyn Fixture) {
+/// It has no record and follows the marker, like a parked one. The last message is still unread.
+pub async fn marker_covers_no_message_with_a_due_time(f: &dyn Fixture) {
     let mut session = lead_all(f, "d").await;
     let mut messages = keyed("t", "k", 3);
     for message in &mut messages[1..] {
@@ -161,7 +161,22 @@ pub async fn resend_shows_that_a_message_with_a_due_time_was_sent(f: &dyn Fixtur
     }
     f.enqueue(messages).await.expect("enqueue");
     let all = read(&mut *session, 3).await;
-    session.settle(&through(all[1].seq)).await.expect("settle");
+    let settlement = Settlement {
+        markers: vec![(key("t", "k"), Some(all[0].seq))],
+        ..through(all[1].seq)
+    };
+    session.settle(&settlement).await.expect("settle");
+
+    let admin = f.admin();
+    for (message, status) in all.iter().zip(["parked", "sent", "pending"]) {
+        let shown = admin.message(message.id).await.expect("message");
+        let shown = &shown.expect("found").statuses[0].1;
+        assert_eq!(shown.trim_end_matches("_from"), status);
+    }
+    let ledger = admin.committed("d", all[0].seq, all[2].seq, now(), 9).await;
+    let fates = ledger.expect("ledger").into_iter().map(|m| m.fate);
+    assert!(fates.eq([Fate::Waiting, Fate::Sent, Fate::Waiting]));
+
     ask(f, RequestAction::Resend, ids(&all)).await;
     let request = session.requests().await.expect("requests").remove(0);
     let with_record = request.messages.iter().filter(|m| m.exception.is_some());
