@@ -2,10 +2,9 @@
 
 use std::collections::HashSet;
 
-use crate::Exception;
 use crate::delivery::{Request, RequestAction, Requested};
 use crate::message::limits::REQUEST_MESSAGES_MAX;
-use crate::message::{DeliveryState, Seq};
+use crate::message::{DeliveryState, Exception, Seq};
 
 /// Returns the seqs that a store found for a [`Selection`](crate::Selection), sorted and without
 /// duplicates. Their number is the count that the operator sees.
