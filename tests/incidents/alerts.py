@@ -68,8 +68,9 @@ def excuse(world: World) -> None:
     world.excuses |= {held(world, entry.message.topic) for entry in bad}
     if world.receiver.rejects_with:
         world.excuses |= {held(world, topic) for topic in ROUTES[HOOK]}
-    # A held message can use its last attempt before the relay applies its discard.
-    if any(map(world.ledger.has_run_out, world.ledger.ended(HOOK, "discarded"))):
+    # A held message can use its last attempt before the relay applies its discard or edit.
+    edited = [entry for entry in world.ledger.at(HOOK) if entry.edited_after is not None]
+    if any(map(world.ledger.has_run_out, world.ledger.ended(HOOK, "discarded") + edited)):
         world.excuses.add(("dead", HOOK))
     # Until another message passes, several bad ones look like a receiver that rejects everything.
     if len(bad) > FEW:
@@ -110,6 +111,9 @@ def missing_outages(world: World) -> Iterator[str]:
             yield f"{subject} is not firing, and {name} accepts no message"
     if world.daemon.is_up() and world.receiver.throttles and not subjects & any_outage(world):
         yield f"no outage is firing, and {HOOK} throttles every message"
+    rejects_all = world.receiver.rejects_with and len(world.ledger.rejected()) > FEW
+    if world.daemon.is_up() and rejects_all and not subjects & any_outage(world):
+        yield f"no outage is firing, and {HOOK} rejects every message"
     if world.flows(HOOK) and not world.receiver.rejects_with:
         texts = " ".join(n.text for n in world.pager.notifications if n.state == "firing")
         rejected = world.ledger.rejected()

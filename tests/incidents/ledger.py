@@ -17,6 +17,8 @@ from plan import HOOK, LOG, MAX_ATTEMPTS, ROUTES, Plan
 OK, TOO_LARGE, INVALID = 200, 413, 422
 # A delay that no seed outlasts.
 FAR = 3600.0
+# The relay can see answers in either order if they are this close.
+OVERLAP = 1.0
 
 
 @dataclass(eq=False)
@@ -58,6 +60,8 @@ class Entry:
     rejected_at: float = 0
     rejected_with: int | None = None
     resent: bool = False
+    # Its rejections so far, if it was edited while held. They count until the edit applies.
+    edited_after: int | None = None
     # A resend was requested while no relay was there to apply it.
     requested: bool = False
     # An earlier message of its key was open or dead when the ledger last looked.
@@ -75,6 +79,12 @@ class Entry:
 
     def resend(self) -> None:
         self.end, self.rejections, self.resent, self.requested = None, 0, True, True
+        self.edited_after = None
+
+    def edit(self) -> None:
+        held_after = None if self.end else self.rejections
+        self.resend()
+        self.answer, self.edited_after = OK, held_after
 
 
 class Ledger:
@@ -100,6 +110,11 @@ class Ledger:
 
     def target(self, entry: Entry) -> str:
         return entry.message.topic if self.plan.url_per_topic else HOOK
+
+    def last_targets(self) -> list[str]:
+        """The URLs at which the relay may have seen the last message pass."""
+        last = max(self.passed_at.values(), default=0)
+        return [target for target, at in self.passed_at.items() if at >= last - OVERLAP]
 
     def record_answer(self, entry: Entry, status: int) -> None:
         if status == OK:
@@ -156,7 +171,8 @@ class Ledger:
         has_evidence = self.passed_at.get(self.target(entry), 0) >= entry.message.enqueued[0]
         counts = self.must_die(entry) or entry.resent or has_evidence
         is_final = entry.rejected_with in (TOO_LARGE, INVALID)
-        return counts and (is_final or entry.rejections >= MAX_ATTEMPTS)
+        rejections = entry.rejections + (entry.edited_after or 0)
+        return counts and (is_final or rejections >= MAX_ATTEMPTS)
 
     def statuses(self, destination: str, flows: bool) -> Iterator[tuple[Entry, set[str], bool]]:
         """Each entry with the statuses that it may have, and whether it is waiting."""

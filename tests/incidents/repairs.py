@@ -72,8 +72,7 @@ def repair_bad_messages(world: World, random: Random) -> None:
         world.note(f"repair: dead {action} of {[entry.end or 'held' for entry in entries]}")
         for entry in entries:
             if action == "edit":
-                entry.answer = OK
-                entry.resend()
+                entry.edit()
             else:
                 entry.end = "discarded"
         if world.daemon.is_up() and random.random() < 0.4:

@@ -3,6 +3,7 @@
 import json
 import time
 import uuid
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -176,5 +177,8 @@ class World:
         if not self.is_reachable(destination):
             return True if tried else None
         if destination == HOOK and self.receiver.rejects_with:
-            return True if len(tried) > FEW else None
+            # Only failures at the URL that worked last show that nothing passes any more.
+            failing = Counter(map(self.ledger.target, tried))
+            counts = [failing[target] for target in self.ledger.last_targets()]
+            return True if min(counts or failing.values(), default=0) > FEW else None
         return False
