@@ -60,10 +60,11 @@ def tree(release: str, repository: str, tmp_path: Path) -> Path:  # noqa: F811
 def test_package_passes_the_tests_of_a_release(package: Path, release: str, tree: Path) -> None:
     directory = tree / "clients" / package.name
     if package.name == "typescript":
-        # Its tests import a class that a later Kysely has moved.
+        # Its tests of Kysely, if it has any, import a class that a later Kysely has moved.
         manifest = json.loads(run("git", "show", f"{release}:./package.json", cwd=package))
-        kysely = f"kysely@{manifest['devDependencies']['kysely']}"
-        run("npm", "install", "--package-lock-only", "-DE", kysely, cwd=directory, **DOWNLOADS)
+        if version := manifest["devDependencies"].get("kysely"):
+            kysely = f"kysely@{version}"
+            run("npm", "install", "--package-lock-only", "-DE", kysely, cwd=directory, **DOWNLOADS)
     conflicts = CONFLICTS.get((release, package.name))
     if conflicts is None:
         run(directory / "check", "test", **DOWNLOADS)
