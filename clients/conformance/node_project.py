@@ -32,5 +32,5 @@ def link_packages(project: Path) -> None:
 
 def install(project: Path, *packages: str) -> None:
     (project / "package.json").write_text("{}")
-    options = ["--ignore-scripts", "--prefer-offline", "--no-audit", "--no-fund"]
+    options = ["--ignore-scripts", "--no-audit", "--no-fund"]
     run("npm", "install", *options, *packages, cwd=project, **DOWNLOADS)
