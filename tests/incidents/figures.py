@@ -69,7 +69,9 @@ def destination_row(world: World, row: Any, read_after: float) -> Iterator[str]:
         )
         oldest = row["oldest_waiting_seconds"]
         yield from age(f"{name}: oldest_waiting_seconds", oldest, ledger.oldest(name), read_after)
-        yield from equal(f"{name}: counts_exact", row["counts_exact"], True)
+        # `scheduled` includes unread messages, so it is estimated with a large backlog.
+        if total_waiting(world) < EXACT_UP_TO or world.flows(name):
+            yield from equal(f"{name}: counts_exact", row["counts_exact"], True)
         if row["waiting_exact"] and parts > row["waiting"]:
             yield f"{name}: pending + retrying + parked is {parts}, and waiting {row['waiting']}"
     yield from dead(world, f"{name}: dead", row["dead"], name)
