@@ -26,6 +26,8 @@ const IDLE_PAGE_WRITES: i64 = 100;
 
 const PURGED_WITHIN: Duration = Duration::from_secs(120);
 
+const READS_BINLOG_WITHIN: Duration = Duration::from_secs(60);
+
 /// Removes the destinations and every seq, so that the messages are a new backlog.
 const RESET: &str = "
     delete from outbox_destination; delete from outbox_relay; truncate outbox_run;
@@ -134,6 +136,28 @@ impl Database {
         Ok(sqlx::query_scalar(writes)
             .fetch_one(&mut self.connection)
             .await?)
+    }
+
+    /// Returns the highest id of a connection that reads the binary log, or 0.
+    pub async fn newest_binlog_reader(&mut self) -> Result<i64> {
+        let newest = "select cast(coalesce(max(id), 0) as signed) \
+                        from information_schema.processlist where command like 'Binlog Dump%'";
+        Ok(sqlx::query_scalar(newest)
+            .fetch_one(&mut self.connection)
+            .await?)
+    }
+
+    /// Waits until a connection with an id above `earlier` reads the binary log.
+    pub async fn wait_for_binlog_reader(&mut self, earlier: i64) -> Result<()> {
+        let began = Instant::now();
+        while self.newest_binlog_reader().await? <= earlier {
+            ensure!(
+                began.elapsed() < READS_BINLOG_WITHIN,
+                "the connector does not read the binary log"
+            );
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        Ok(())
     }
 
     pub async fn run(&mut self, sql: &str) -> Result<()> {

@@ -3,7 +3,7 @@
 //! With three destinations, rates and CPU times are for each record in Kafka. Over a delayed
 //! link, only the relay and Debezium run, with one destination.
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use outbox_tests::servers::debezium::{self, Connect};
 use serde_json::Value;
 
@@ -76,13 +76,17 @@ async fn by_debezium(
         format!("orders_{}", database.last_n),
         stand.topic.records()?,
     );
+    let earlier_reader = database.newest_binlog_reader().await?;
     connect.server().resume()?;
     connect.add(&name, &stand.kafka.database(&database.url)?, &CONNECTOR)?;
+    // The connector reports streaming before it logs in, and MySQL ends a login that pauses.
+    database.wait_for_binlog_reader(earlier_reader).await?;
     connect.server().pause()?;
     database.fill(Table::Debezium, count).await?;
     database.wait_for_purge().await?;
     connect.server().resume()?;
-    let figures = stand.measure(pid(connect.server())?, before, count)?;
+    let figures = stand.measure(pid(connect.server())?, before, count);
+    let figures = figures.with_context(|| connect.server().log_tail())?;
     connect.remove(&name)?;
     connect.server().pause()?;
     stand.expect(before, count)?;
