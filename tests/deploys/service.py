@@ -25,6 +25,8 @@ class Version:
     catch_up: bool = True
     name: str = "shop"
     more: str = ""
+    # Further parameters of a single store's URL, each after `&`.
+    parameters: str = ""
 
 
 @dataclass(frozen=True)
@@ -104,7 +106,7 @@ class Service:
         return [self.outbox.binary, "relay", "--config", self.file(version), "--name", name]
 
     def file(self, version: Version) -> str:
-        stores = f'store.url = "{self.stores["a"].url}"'
+        stores = f'store.url = "{self.stores["a"].url}{version.parameters}"'
         if self.mode == "many":
             stores = "".join(f'stores.{name} = "{s.url}"\n' for name, s in self.stores.items())
         path = self.outbox.directory / f"{uuid.uuid4().hex[:8]}.toml"

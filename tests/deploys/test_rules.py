@@ -258,7 +258,7 @@ def test_standbys_keep_one_connection_each(service):
     service.commit("orders")
     service.await_arrival("first")
     for _ in range(9):
-        service.start(OLD)
-    query = "select count(*) from pg_stat_activity where datname = current_database()"
-    # The test has one, and an idle leader at most six.
-    wait("few connections", lambda: service.sql(query)[0][0] <= 1 + 6 + 9, PATIENCE)
+        service.start(replace(OLD, parameters="&application_name=standby"))
+    query = """select count(*) from pg_stat_activity
+                where datname = current_database() and application_name = 'standby'"""
+    wait("one connection each", lambda: service.sql(query) == [(9,)], PATIENCE)
