@@ -1,6 +1,7 @@
 """Runs docs/operations/sidecar.md, with a process for each container."""
 
 import copy
+import json
 import re
 import shlex
 from pathlib import Path
@@ -23,6 +24,7 @@ POD, COMPOSE = (yaml.safe_load(block) for block in blocks("yaml"))
 [SIDECAR] = POD["spec"]["initContainers"]
 FIRST_FILE, SECOND_FILE = blocks("toml")
 CATCH_UP, STATUS, APPLY = (shlex.split(block)[1:] for block in blocks("sh"))
+[RENAME] = re.findall("`outbox (destination rename .*?)`", PAGE)
 
 
 class Container(Process):
@@ -97,6 +99,22 @@ def test_steps(service):
     fourth.run(APPLY)
     with service.traffic(["orders"]):
         service.await_use("third")
+
+
+@pytest.mark.parametrize(
+    "service", ["postgres binary", "pooler binary", "mysql binary"], indirect=True
+)
+def test_renamed_destination_of_init_resends_nothing(service):
+    log = service.outbox.directory / "log"
+    service.run("init", "--broker", f"log:{log}")
+    service.commit("orders", 3)
+    assert "sent 3 messages" in service.run("relay", "--once")
+    service.run(*RENAME.split())
+    service.commit("orders", 2)
+    relay = Container(service, "new", FIRST_FILE, f"log:{log}").says("leading")
+    relay.stop()
+    [ledger] = json.loads(relay.run(["reconcile", "--json"]))["ledgers"]
+    assert (ledger["arrived"], ledger["duplicated"]) == (5, 0)
 
 
 def test_relay_waits_for_a_database_that_is_down(service):
