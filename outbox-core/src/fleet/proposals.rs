@@ -53,6 +53,9 @@ enum State {
     Stuck(&'static str),
     /// The declaration has its settings.
     Applied,
+    /// It had until this time, and no known relay relies on the change. Either the store was
+    /// restored, or this relay has yet to meet the one that made the change.
+    Unexplained(DateTime<Utc>),
     /// It had, and has changed since. A running relay never changes it back.
     Outdated,
 }
@@ -126,9 +129,10 @@ impl Proposals {
         self.is_denied
     }
 
-    /// Returns whether a proposal can still apply by itself.
+    /// Returns whether a proposal or a repair can still apply by itself.
     pub fn is_waiting(&self) -> bool {
-        (self.states.values()).any(|state| matches!(state, State::Waiting(_) | State::Starting))
+        use State::{Starting, Unexplained, Waiting};
+        (self.states.values()).any(|state| matches!(state, Waiting(_) | Starting | Unexplained(_)))
     }
 
     /// Returns the proposal for `destination`, if there is one.
@@ -179,18 +183,22 @@ impl Case<'_> {
     fn change(&self, declared: &Declared, state: &mut State, ttl: Duration) -> Option<Amendment> {
         let differs = !(declared.differences(self.settings, self.own.retention)).is_empty();
         if differs && *state == State::Applied {
-            let is_explained = self.relying(declared).next().is_some();
-            *state = match self.repairs && !is_explained {
-                true => State::Starting,
-                false => State::Outdated,
-            };
+            *state = State::Unexplained(self.roster.now);
         }
-        let is_starting = *state == State::Starting;
+        if differs && let State::Unexplained(since) = *state {
+            if !self.repairs || self.relying(declared).next().is_some() {
+                *state = State::Outdated;
+            } else if age(since, self.roster.now) >= ttl {
+                *state = State::Starting;
+            }
+        }
         if self.may_write {
-            let amendment = match is_starting {
-                true if differs && self.is_alone() => Some(self.replace(Some(declared))),
-                true => self.record(declared).or_else(|| self.add(declared)),
-                false => self.record(declared),
+            let amendment = match *state {
+                State::Starting if differs && self.is_alone() => Some(self.replace(Some(declared))),
+                State::Starting | State::Unexplained(_) => {
+                    self.record(declared).or_else(|| self.add(declared))
+                }
+                _ => self.record(declared),
             };
             if amendment.is_some() {
                 return amendment;

@@ -176,6 +176,44 @@ fn move_to_a_failing_broker_does_not_expire_while_nothing_else_can_deliver() {
     assert!(world.obstacle(0).contains("failed its check"));
 }
 
+/// Returns one of many stores, whose relay has declared `orders`.
+fn one_of_many_stores() -> World {
+    let mut world = World::default();
+    world.start("old", "a");
+    let (_, proposals) = world.relays[0].1.as_mut().expect("of this release");
+    proposals.repairs = true;
+    world
+}
+
+#[test]
+fn topic_of_a_relay_that_is_met_late_stays() {
+    let mut world = one_of_many_stores();
+    let refunds = "refunds".parse().expect("valid");
+    world.start("new", "a");
+    let mut new = world.relays.pop().expect("it has started");
+    let (config, _) = new.1.as_mut().expect("of this release");
+    let own = &mut config.destinations.get_mut("d").expect("set").destination;
+    own.patterns.push(refunds);
+    let both = own.patterns.clone();
+    world.roster.destinations[0].destination.patterns = both.clone();
+    world.pass(4);
+    world.relays.push(new);
+    world.pass(60);
+    assert_eq!(world.roster.destinations[0].destination.patterns, both);
+}
+
+#[test]
+fn restored_store_gets_its_topics_at_once_and_loses_others_after_the_ttl() {
+    let mut world = one_of_many_stores();
+    let patterns = |world: &World| world.roster.destinations[0].destination.patterns.clone();
+    let (own, former) = (patterns(&world), ["*".parse().expect("valid")]);
+    world.roster.destinations[0].destination.patterns = former.to_vec();
+    world.pass(1);
+    assert_eq!(patterns(&world), [&former[..], &own].concat());
+    world.pass(5);
+    assert_eq!(patterns(&world), own);
+}
+
 #[test]
 fn addresses_in_use_at_the_upgrade_are_one_broker_and_later_ones_are_not() {
     let mut world = World::of_an_earlier_release("zone-a");
