@@ -9,6 +9,7 @@ use std::time::Duration;
 pub(crate) use outbox_core::LeadState as Led;
 use outbox_core::{Clock, ConsumerStatus};
 use serde::Serialize;
+use tokio::time::Instant;
 
 use crate::monitoring::http::Monitored;
 use crate::runtime::wake_up::Bell;
@@ -26,6 +27,8 @@ struct State {
     led: BTreeMap<String, Led>,
     /// Messages that each lead has sent.
     sent: BTreeMap<String, Arc<AtomicU64>>,
+    /// When a lead last ended while it was delivering, by destination.
+    delivered_at: BTreeMap<String, Instant>,
     is_coordinator: bool,
     /// It leads nothing, and is not the coordinator.
     is_standby: bool,
@@ -86,8 +89,17 @@ impl Health {
 
     pub(crate) fn clear(&self, destination: &str) {
         let mut state = self.lock();
-        state.led.remove(destination);
-        state.sent.remove(destination);
+        let was_running = state.led.remove(destination) == Some(Led::Running);
+        let sent = state.sent.remove(destination);
+        // What a lead has sent before an outage says nothing about the outage's end.
+        if was_running && sent.is_some_and(|n| n.load(Ordering::Relaxed) > 0) {
+            (state.delivered_at).insert(destination.to_owned(), Instant::now());
+        }
+    }
+
+    /// Returns when a lead last ended while it was delivering, by destination.
+    pub(crate) fn delivered_at(&self) -> BTreeMap<String, Instant> {
+        self.lock().delivered_at.clone()
     }
 
     /// Registers a new lead, which counts its sent messages in `total`.
@@ -198,6 +210,17 @@ fn within(at: Option<Duration>, now: Duration, ttl: Duration) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn lead_that_ends_in_an_outage_has_not_delivered() {
+        let (health, text) = (Health::default(), "down".to_owned());
+        for (name, led) in [("up", Led::Running), ("down", Led::Outage { text })] {
+            health.counts(name, Arc::new(AtomicU64::new(1)));
+            health.set(name, led);
+            health.clear(name);
+        }
+        assert_eq!(Vec::from_iter(health.delivered_at().into_keys()), ["up"]);
+    }
 
     const TTL: Duration = Duration::from_secs(5);
 

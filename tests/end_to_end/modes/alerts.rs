@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use async_trait::async_trait;
 use outbox_core::{Admin, Answer, Batch, Broker, Capabilities, CheckError, Reconciled, Stopped};
+use outbox_core::{Class, Failure, Outcome, Pending};
 use outbox_relay::{Reconciler, Reconciling};
 
 use super::in_every_mode;
@@ -44,6 +45,47 @@ async fn next_relay_resolves_an_outage_only_when_it_is_over() -> Result<()> {
         ensure!(scene.cursor().await? == 1);
         ensure!(scene.number(OPEN).await? == 0);
         Ok(())
+    })
+    .await
+}
+
+/// Fails the first message, and accepts the others.
+struct FailsFirst(Arc<dyn Broker>);
+
+#[async_trait]
+impl Broker for FailsFirst {
+    fn capabilities(&self) -> Capabilities {
+        self.0.capabilities()
+    }
+
+    async fn check(&self) -> Result<(), CheckError> {
+        Ok(())
+    }
+
+    async fn publish(&self, batch: &Batch) -> Answer {
+        let outcome = |message: &Pending| match message.seq {
+            1 => Outcome::Failed(Failure {
+                class: Class::Transient,
+                text: "not yet".to_owned(),
+            }),
+            _ => Outcome::Sent { duplicate: false },
+        };
+        Answer {
+            outcomes: batch.messages.iter().map(outcome).collect(),
+            stopped: None,
+        }
+    }
+}
+
+#[tokio::test]
+async fn next_relay_resolves_an_outage_beside_a_retrying_message() -> Result<()> {
+    in_every_mode(async |mut scene| {
+        let broker = scene.source.broker.clone();
+        scene.source.broker = Arc::new(Down(broker.clone()));
+        scene.reports("Firing Outage orders -").await?;
+        scene.enqueue().await?;
+        scene.source.broker = Arc::new(FailsFirst(broker));
+        scene.reports("Resolved Outage orders -").await
     })
     .await
 }

@@ -161,6 +161,8 @@ pub(super) struct View<'a> {
     alerts: Alerts,
     /// The state of each lead, and how many messages it has sent.
     led: BTreeMap<String, (LeadState, u64)>,
+    /// A wake or a single run often judges an alert after the lead that has sent a message.
+    delivered_at: BTreeMap<String, Instant>,
     /// This relay runs the jobs that only one relay needs to run.
     is_coordinator: bool,
     is_daemon: bool,
@@ -178,6 +180,7 @@ impl<'a> View<'a> {
             reading,
             alerts: scope.alerts.clone(),
             led: scope.health.led(),
+            delivered_at: scope.health.delivered_at(),
             is_coordinator: !is_daemon || scope.health.is_coordinator(),
             is_daemon,
         }
@@ -259,9 +262,10 @@ impl<'a> View<'a> {
     fn is_over(&self, id: &Identity, open: &OpenAlert, adopted_for: Duration) -> bool {
         let options = &self.relay.options;
         let name = id.subject.as_deref().unwrap_or_default();
+        let open_for = outbox_core::age(open.at, options.clock.now());
         let are_events_over = || {
             // Its relay has ended, so the store has all that it will get.
-            let quiet_for = outbox_core::age(open.at, options.clock.now()).max(STORED_AFTER);
+            let quiet_for = open_for.max(STORED_AFTER);
             events_end(id, quiet_for, &self.reading.tallies, Some(self.reading)).is_some()
         };
         let Some((status, tally)) = self.destination(name) else {
@@ -276,8 +280,10 @@ impl<'a> View<'a> {
             Some(state) => !matches!(state, LeadState::Opening | LeadState::Stopped { .. }),
             None => !self.is_daemon,
         };
+        let ended_at = self.delivered_at.get(name);
         let delivers = tally.pending + tally.retrying == 0
             || sent > Some(0)
+            || (!self.is_daemon && ended_at.is_some_and(|at| at.elapsed() < open_for))
             || (tally.retrying == 0 && age(tally) < adopted_for);
         match id.kind {
             AlertKind::Outage if is_held(id) => {
