@@ -54,7 +54,7 @@ pub struct Outline {
     pub owner: Option<String>,
     /// The ranges for [`Part::Unread`].
     pub unread: Vec<(Seq, Seq)>,
-    /// Unread rows that have no seq yet. Their positions count from 1.
+    /// Unread rows that the store has counted itself, because they have no seq yet.
     pub unsequenced: Probe,
     /// From its first marker through its cursor.
     pub followers: Option<(Seq, Seq)>,
@@ -283,7 +283,7 @@ impl<'a> Counter<'a> {
 
     async fn unread(&mut self, rows: i64) -> Result<(), StoreError> {
         for (parts, outline) in self.parts.iter_mut().zip(self.outlines) {
-            parts.unread = Estimate::extended(&outline.unsequenced);
+            parts.unread = Estimate::read(&outline.unsequenced);
         }
         let asked = self.ranges(|outline| &outline.unread);
         let rows = shared(rows, &asked);

@@ -20,6 +20,7 @@ macro_rules! on_each_server {
 
 mod conformance;
 mod connecting;
+mod counting;
 mod damage;
 mod dedup;
 mod enqueue;

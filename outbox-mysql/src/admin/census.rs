@@ -1,16 +1,16 @@
 //! The reads from which [`outbox_core::census`] computes what waits.
 
 use async_trait::async_trait;
-use chrono::{DateTime, Utc};
 use outbox_core::census::{self, Census, Depth, Outline, Part, Probe, Span};
 use outbox_core::{Seq, StoreError, Tally};
 use sqlx::mysql::MySqlRow;
 
+use super::unsequenced::{self, Unsequenced};
 use crate::connect::pool::Db;
 use crate::schema::routes::Routes;
 use crate::schema::runs::{self, BLOCK, IN_ORDER, SEQ};
 use crate::sequencer::OpenGaps;
-use crate::sequencer::head::{Head, waiting};
+use crate::sequencer::head::Head;
 use crate::sql::row::get;
 use crate::sql::{Sql, sql};
 
@@ -18,7 +18,8 @@ use crate::sql::{Sql, sql};
 const PROBES_AT_ONCE: usize = 256;
 
 /// When `m` became due.
-const DUE: Sql = Sql::fixed("greatest(m.created_at, coalesce(m.deliver_after, m.created_at))");
+pub(super) const DUE: Sql =
+    Sql::fixed("greatest(m.created_at, coalesce(m.deliver_after, m.created_at))");
 
 pub(crate) struct Measured {
     pub tallies: Vec<Tally>,
@@ -44,89 +45,30 @@ pub(crate) async fn measure(db: &mut Db, depth: Depth) -> Result<Measured, Store
     );
     let outlines = db.map(outlines, |row| {
         let (name, cursor): (String, Seq) = (get(row, 0)?, get(row, 2)?);
+        let sequenced = (cursor.saturating_add(1), head.last_seq);
         Ok(Outline {
             unsequenced: unsequenced.probe(&routes.of(&name), head.last_seq + 1),
             destination: name,
             owner: get(row, 1)?,
-            unread: vec![(cursor.saturating_add(1), head.last_seq)],
+            unread: [sequenced].into_iter().chain(unsequenced.rest).collect(),
             followers: get::<Option<Seq>>(row, 3)?.map(|from| (from, cursor)),
             markers: get(row, 4)?,
             has_records: get(row, 5)?,
             resent: get(row, 6)?,
         })
     });
-    let (outlines, now) = (outlines.await?, head.now);
+    let (outlines, head) = (outlines.await?, &head);
     Ok(Measured {
-        tallies: census::tallies(&mut Prober { db, routes, now }, &outlines, depth).await?,
+        tallies: census::tallies(&mut Prober { db, routes, head }, &outlines, depth).await?,
         last_seq: head.last_seq + unsequenced.all,
-        gaps: OpenGaps::of(&head, None).count,
+        gaps: OpenGaps::of(head, None).count,
     })
-}
-
-/// The committed rows that have no seq yet.
-struct Unsequenced {
-    /// For each topic among the first rows: its rows, its due rows, and the oldest one's age in
-    /// microseconds.
-    topics: Vec<(String, i64, i64, Option<f64>)>,
-    read: i64,
-    /// An estimate, if it is more than were read.
-    all: i64,
-}
-
-impl Unsequenced {
-    async fn read(db: &mut Db, head: &Head, rows_max: i64) -> Result<Self, StoreError> {
-        let columns = "n, topic, created_at, deliver_after";
-        let query = sql!(
-            "select topic, count(*), sum(is_due), \
-                    timestampdiff(microsecond, min(if(is_due, due, null)), {now}), max(n) \
-               from (select n, topic, {DUE} as due, (deliver_after > {now}) is not true as is_due \
-                       from ({rows}) m) m \
-              group by topic",
-            now = head.now,
-            DUE,
-            rows = waiting(&head.unsequenced, columns, rows_max as usize)
-        );
-        let rows: Vec<(String, i64, i64, Option<f64>, i64)> = db.all(query).await?;
-        let read = rows.iter().map(|row| row.1).sum();
-        let mut all = read;
-        if let Some(n) = rows
-            .iter()
-            .map(|row| row.4)
-            .max()
-            .filter(|_| read >= rows_max)
-        {
-            let rest = sql!(
-                "select greatest(max(n) - {n}, 0) div @@auto_increment_increment from outbox_message",
-                n = head.unsequenced.high.max(n)
-            );
-            all += db.one::<i64>(rest).await?;
-        }
-        let topics = rows.into_iter().map(|row| (row.0, row.1, row.2, row.3));
-        Ok(Self {
-            topics: topics.collect(),
-            read,
-            all,
-        })
-    }
-
-    fn probe(&self, routes: &Routes, seq: Seq) -> Probe {
-        let topics = self.topics.iter().filter(|row| routes.cover(&row.0, seq));
-        Probe {
-            rows: self.read,
-            found: topics.clone().map(|(_, _, due, _)| due).sum(),
-            later: topics.clone().map(|(_, rows, due, _)| rows - due).sum(),
-            first: 1,
-            through: self.read,
-            last: self.all,
-            oldest_seconds: topics.filter_map(|row| Some(row.3? / 1e6)).reduce(f64::max),
-        }
-    }
 }
 
 struct Prober<'a> {
     db: &'a mut Db,
     routes: Routes,
-    now: DateTime<Utc>,
+    head: &'a Head,
 }
 
 #[async_trait]
@@ -163,8 +105,12 @@ fn probe(row: &MySqlRow) -> Result<Probe, StoreError> {
 impl Prober<'_> {
     /// Selects one row with the columns of a [`Probe`].
     fn statement(&self, part: Part, span: &Span<'_>, rows: i64) -> Sql {
-        let (name, now) = (span.destination, self.now);
+        let (name, now) = (span.destination, self.head.now);
         let (kinds, last) = match part {
+            Part::Unread if span.from > self.head.last_seq => (
+                unsequenced::kinds(self.head, &self.routes.of(name), span, rows),
+                unsequenced::last(self.head, span),
+            ),
             Part::Unread | Part::Followers => (self.messages(part, span), last_message(span)),
             Part::Records => (
                 sql!(
@@ -210,7 +156,7 @@ impl Prober<'_> {
     }
 
     fn messages(&self, part: Part, span: &Span<'_>) -> Sql {
-        let (name, now) = (span.destination, self.now);
+        let (name, now) = (span.destination, self.head.now);
         let has_record = sql!(
             "(select 1 from outbox_delivery d where d.destination = {name} and d.seq = {SEQ})",
             name,
@@ -251,7 +197,7 @@ impl Prober<'_> {
                       order by d.seq limit {rows}) d {message}",
             resent_at = resent_at(span.destination),
             DUE,
-            now = self.now,
+            now = self.head.now,
             records = records(span),
             rows,
             message = runs::at("d.seq")
@@ -274,7 +220,7 @@ impl Prober<'_> {
                       where q.destination = {name} and q.action = 'resend' \
                       order by q.id limit {rows}) probed",
             resent_at = resent_at(name),
-            now = self.now,
+            now = self.head.now,
             name,
             follows = follows_marker(name),
             message = runs::at("j.seq"),

@@ -26,3 +26,4 @@ pub(crate) mod request;
 mod selection;
 pub(crate) mod status;
 mod timers;
+mod unsequenced;

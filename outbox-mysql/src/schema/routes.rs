@@ -91,6 +91,13 @@ impl Routes {
         });
         sql!("({any})", any = Sql::join(terms, " or ", "false"))
     }
+
+    /// Returns an SQL condition for [`Routes::cover`], for any message that gets this seq.
+    pub(crate) fn condition_at(&self, seq: Seq) -> Sql {
+        let routes = self.all.iter().filter(|route| route.overlaps(seq, seq));
+        let terms = routes.map(|route| sql!("m.topic like {like}", like = route.pattern.to_like()));
+        sql!("({any})", any = Sql::join(terms, " or ", "false"))
+    }
 }
 
 /// Locks the head until the transaction ends, and marks the routes as changed. Returns the last

@@ -35,6 +35,14 @@ impl Unsequenced {
         }
     }
 
+    /// Returns those of the numbers that are at least `n`.
+    pub(crate) fn starting_at(&self, n: i64) -> Self {
+        Self {
+            high: self.high.max(n - 1),
+            gaps: subtract(&self.gaps, [(0, n - 1)]),
+        }
+    }
+
     /// Returns whether a complete scan of `scanned`, which found `rows`, proves that none of these
     /// numbers had a row.
     pub(crate) fn has_no_row(&self, scanned: &Self, rows: &[(i64, i64)]) -> bool {
