@@ -113,7 +113,7 @@ def test_renamed_destination_of_init_resends_nothing(service):
     service.commit("orders", 2)
     relay = Container(service, "new", FIRST_FILE, f"log:{log}").says("leading")
     relay.stop()
-    [ledger] = json.loads(relay.run(["reconcile", "--json"]))["ledgers"]
+    [ledger] = json.loads(relay.run(["reconcile", "-d", "shop", "--json"]))["ledgers"]
     assert (ledger["arrived"], ledger["duplicated"]) == (5, 0)
 
 
