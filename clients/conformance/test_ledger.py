@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from database import Database, MySql
-from scenario import ON_STORES, Broker, Db, Start, dead_letters, on
+from scenario import ON_STORES, Broker, Db, Start, dead_letters, health, on
 from servers import MySqlServer, PostgresServer, Server
 from support import outbox, until, variable
 from traffic import Traffic
@@ -74,6 +74,9 @@ def test_ledger_survives_kills_of_relay_consumers_and_database(
         ledger = traffic.ledger()
     until_applied(sum(map(len, ledger.values())))
     until(lambda: not db.count("inbox_deferred"), "the queue is empty")
+    # One consumer can apply the rest while the other is starting and cannot handle SIGTERM yet.
+    consumers = [running["single"], running["batch"]]
+    until(lambda: all(health(one) == "running" for one in consumers), "both are running")
     for process in running.values():
         process.stop()
     assert db.by_key() == ledger
