@@ -44,7 +44,7 @@ mod timer;
 pub use crate::admin::disk::{HoldCause, RetentionHold};
 pub use crate::health::finding::finding;
 pub use declare::{Declaration, check_destination};
-pub use delivery::{blocked_keys, error_text, is_attempt, message_status};
+pub use delivery::{blocked_keys, cursor_went_back, error_text, is_attempt, message_status};
 pub use destination::{check_exists, check_log, check_not_led, check_rename};
 pub use disk::{disk_use, sampled_slice, slice_starts};
 pub use exceptions::{exception_limit, exception_page};

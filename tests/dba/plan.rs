@@ -85,29 +85,10 @@ impl Operation {
 
     /// A restore that includes the cursors also returns them to before the records that it lacks.
     pub fn may_remove_retries(&self) -> bool {
-        !self.restores_cursors() && self.changes_retries()
-    }
-
-    /// Whether it replaces the retries together with the cursors. A running relay would then move
-    /// its cursor past messages that have lost their record, so the manual says to stop it first.
-    pub fn restores_retries(&self) -> bool {
-        self.restores_cursors() && self.changes_retries()
-    }
-
-    fn restores_cursors(&self) -> bool {
         let has = |name| self.removes_from().iter().any(|t| t.short_name() == name);
-        matches!(self, Self::Restore { .. })
-            && (has("progress") || has("progress_0") && has("progress_1"))
-    }
-
-    fn changes_retries(&self) -> bool {
-        let mut tables = self.removes_from().iter();
-        tables.any(|table| {
-            matches!(
-                table.short_name(),
-                "delivery" | "parked_key" | "destination"
-            )
-        })
+        let restores_cursors = matches!(self, Self::Restore { .. })
+            && (has("progress") || has("progress_0") && has("progress_1"));
+        !restores_cursors && (has("delivery") || has("parked_key") || has("destination"))
     }
 
     /// Every dump and every whole copy has the dead and scheduled records, which are older.

@@ -188,14 +188,7 @@ impl<D: Database> Run<D> {
             Operation::Restore { tables, is_atomic } => {
                 let mut dump = self.dump.clone();
                 dump.retain(|dumped| tables.contains(&dumped.table));
-                let stops_relays = self.load.has_backlog && operation.restores_retries();
-                if stops_relays {
-                    self.relays.stop().await;
-                }
                 database.restore(&dump, *is_atomic).await?;
-                if stops_relays {
-                    self.relays.start(&database.address(), &self.load).await;
-                }
             }
             Operation::MoveToClone => self.move_to_clone().await?,
             Operation::KillConnections => database.kill_connections().await?,

@@ -135,6 +135,11 @@ impl Tamper for MySqlFixture {
         done.map(drop).map_err(|error| error.to_string())
     }
 
+    async fn reset_cursors(&self) {
+        let reset = self.execute("update outbox_progress set cursor_seq = 0");
+        reset.await.expect("update");
+    }
+
     async fn texts(&self, sql: &str) -> Vec<String> {
         let rows = self.db.pool().fetch_all(AssertSqlSafe(sql.to_owned()));
         let rows = rows.await.expect(sql);

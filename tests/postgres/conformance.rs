@@ -148,6 +148,13 @@ impl Tamper for PostgresFixture {
         done.map(drop).map_err(|error| error.to_string())
     }
 
+    async fn reset_cursors(&self) {
+        for table in ["outbox_progress_0", "outbox_progress_1"] {
+            let sql = format!("delete from {table} where cursor > 0");
+            self.execute(&sql).await.expect("delete");
+        }
+    }
+
     async fn texts(&self, sql: &str) -> Vec<String> {
         let query = sqlx::query_scalar(AssertSqlSafe(sql.replace("outbox_", "outbox.")));
         query.fetch_all(self.database.pool()).await.expect(sql)

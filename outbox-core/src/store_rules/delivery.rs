@@ -5,11 +5,22 @@ use std::collections::BTreeMap;
 use crate::admin::DeliveryEvent;
 use crate::delivery::BlockedKey;
 use crate::message::limits::ERROR_TEXT_BYTES_MAX;
-use crate::message::{DeliveryState, Exception, KeyRef, Seq};
+use crate::message::{DeliveryState, Exception, KeyRef, Seq, StoreError};
 
 /// Truncates an error's text to [`ERROR_TEXT_BYTES_MAX`], at a character boundary.
 pub fn error_text(error: &str) -> &str {
     &error[..error.floor_char_boundary(ERROR_TEXT_BYTES_MAX)]
+}
+
+/// Returns the error of a settlement that finds the stored cursor below where its session left it.
+///
+/// A restore has then removed the records that the session wrote since the backup. Moving the
+/// cursor forward again would skip their messages, so the next session reads them again.
+#[doc(hidden)]
+pub fn cursor_went_back() -> StoreError {
+    let text = "the destination's cursor moved back, as after a restore; the relay continues from \
+                there when it reconnects";
+    StoreError::Outage(text.into())
 }
 
 /// Returns whether `record` reports a failed attempt that the message's timeline keeps.

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use async_trait::async_trait;
 use chrono::{DateTime, Utc};
-use outbox_core::store_rules::{HeldKeys, Interner};
+use outbox_core::store_rules::{HeldKeys, Interner, cursor_went_back};
 use outbox_core::{
     Due, KeyRef, Lease, Opened, Page, PageLimit, Parked, Request, Seq, Session, Settlement,
     StoreError,
@@ -322,8 +322,9 @@ impl Session for MySqlSession {
         }
         let (read_seq, read_id) = self.anchor.unzip();
         let mut statements = vec![sql!(
-            "start transaction; call outbox_settle({name}, {owner}, {epoch}, {history}, \
-             {read_seq}, {read_id}, {through}, {requests})",
+            "start transaction; {check_cursor}; call outbox_settle({name}, {owner}, {epoch}, \
+             {history}, {read_seq}, {read_id}, {through}, {requests})",
+            check_cursor = settle::check_cursor(name, self.settled),
             name,
             owner = self.lease.owner,
             epoch = self.lease.epoch,
@@ -356,6 +357,7 @@ impl Session for MySqlSession {
         statements.push(sql!("commit"));
         match db.try_run_all(statements).await {
             Err(error) if has_state(&error, LEASE_LOST) => return Err(lease::lost(&self.lease)),
+            Err(error) if has_state(&error, settle::BEHIND) => return Err(cursor_went_back()),
             done => done.map_err(|error| failed("settle", error))?,
         }
         self.settled = through;

@@ -1,4 +1,4 @@
-//! The statements of a settlement, after `outbox_settle` has verified the lease.
+//! The statements of a settlement, around `outbox_settle`, which verifies the lease.
 
 use std::collections::HashMap;
 
@@ -8,6 +8,20 @@ use outbox_core::{DeliveryState, Exception, Seq, Settlement, StoreError, WAITING
 use crate::connect::pool::Db;
 use crate::limits::STATEMENT_ROWS;
 use crate::sql::{Sql, sql};
+
+/// The SQLSTATE of a scalar subquery with two rows.
+pub(crate) const BEHIND: &str = "21000";
+
+/// Returns a statement that fails with [`BEHIND`] if the stored cursor is below `settled`, where the
+/// session left it. Only an error stops the rest of a packet, and `signal` has no condition.
+pub(crate) fn check_cursor(name: &str, settled: Seq) -> Sql {
+    sql!(
+        "select (select 1 union all \
+                 select 1 from outbox_progress where destination = {name} and cursor_seq < {settled})",
+        name,
+        settled
+    )
+}
 
 /// Returns `settlement` with the stored errors of the messages that only wait, if there are any.
 /// They are read first, because the relay's role may replace a record but not update it.

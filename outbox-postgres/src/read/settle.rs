@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use outbox_core::store_rules::error_text;
+use outbox_core::store_rules::{cursor_went_back, error_text};
 use outbox_core::{Exception, Seq, Settlement, StoreError, Unrouted};
 use outbox_migrations::quote_literal;
 use sqlx::Row;
@@ -113,6 +113,7 @@ fn literals(session: &PostgresSession, reading: &Stored) -> Vec<String> {
         late_scan.map(|late_scan| late_scan.through.to_string()),
         anchor.map(|(seq, _)| seq.to_string()),
         anchor.map(|(_, created_at)| created_at.to_rfc3339()),
+        Some(session.cursor.to_string()),
     ]);
     let literal = |value: Option<String>| value.map_or("null".to_owned(), |v| quote_literal(&v));
     values.into_iter().map(literal).collect()
@@ -222,18 +223,20 @@ async fn write(
         )
         .bind(anchor)
         .bind(anchor_created_at)
+        .bind(session.cursor)
         .fetch_one(&mut *session.connection)
         .await
         .or_store("settle")?;
     let xid: Option<&str> = row.try_get(0).or_store("settle")?;
-    if xid == Some("reused") {
-        return Err(went_back());
+    match xid {
+        None => Ok(None),
+        Some("reused") => Err(went_back()),
+        Some("behind") => Err(cursor_went_back()),
+        Some(xid) => xid
+            .parse()
+            .map(Some)
+            .map_err(|_| corrupt("settle", format!("xid {xid:?} is not a number"))),
     }
-    xid.map(|xid| {
-        xid.parse()
-            .map_err(|_| corrupt("settle", format!("xid {xid:?} is not a number")))
-    })
-    .transpose()
 }
 
 /// Returns why a settle was rejected: the lease is lost, or else `otherwise`.

@@ -16,6 +16,11 @@
 -- $29 the snapshot of an unfinished scan for late rows, $30 the seq up to which it is settled
 -- $31 a seq that the session has read, $32 when its message was created. If a newer message has
 -- that seq, the result is 'reused' and nothing is written.
+-- $33 the cursor that the session left. If the stored one is lower, the result is 'behind' and
+-- nothing is written.
 select case when exists (select from {schema}.message m where m.seq = $31 and m.created_at > $32) then 'reused'
+            when greatest((select cursor from {schema}.progress_0 where destination = $1 order by id desc limit 1),
+                          (select cursor from {schema}.progress_1 where destination = $1 order by id desc limit 1)) < $33
+            then 'behind'
        else {schema}.settle($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20,
                             $21, $22, $23, $24, $25, $26, $27, $28, $29, $30) end

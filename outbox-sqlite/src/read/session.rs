@@ -276,6 +276,7 @@ impl Session for SqliteSession {
         let mut tx = self.store.write().await?;
         self.check_file()?;
         let destination = &self.lease.destination;
+        settle::check_cursor(&mut tx, destination, self.settled).await?;
         let restored = held::restore(&mut tx, destination, &self.held, settlement).await?;
         let settlement = restored.as_ref().unwrap_or(settlement);
         let through = settlement.through.max(self.settled);

@@ -1,6 +1,6 @@
 //! Settlements: one write transaction, guarded by the lease.
 
-use outbox_core::store_rules::{error_text, is_attempt};
+use outbox_core::store_rules::{cursor_went_back, error_text, is_attempt};
 use outbox_core::{Exception, KeyRef, Lease, Seq, Settlement, StoreError};
 use serde_json::{Value, json};
 use sqlx::SqliteConnection;
@@ -9,6 +9,9 @@ use super::lease::{holds, lost};
 use crate::error::{failed, other};
 use crate::schema::erased::erased_among;
 use crate::schema::row::{get, now, to_micros};
+
+const IS_BEHIND: &str =
+    "SELECT EXISTS (SELECT 1 FROM outbox_progress WHERE destination = ?1 AND cursor < ?2)";
 
 /// Moves the cursor, never back.
 const CURSOR: &str = "UPDATE outbox_progress SET cursor = ?2, settled_at = ?3 \
@@ -65,6 +68,20 @@ pub(crate) fn is_empty(settlement: &Settlement) -> bool {
         && settlement.remove.is_empty()
         && settlement.markers.is_empty()
         && settlement.requests.is_empty()
+}
+
+/// Fails if the stored cursor is below `settled`, where the session left it.
+pub(crate) async fn check_cursor(
+    tx: &mut SqliteConnection,
+    destination: &str,
+    settled: Seq,
+) -> Result<(), StoreError> {
+    let query = sqlx::query_scalar(IS_BEHIND).bind(destination.to_owned());
+    let is_behind = query.bind(settled).fetch_one(tx).await;
+    match is_behind.map_err(|e| failed("settle", e))? {
+        true => Err(cursor_went_back()),
+        false => Ok(()),
+    }
 }
 
 /// Writes `settlement` if `lease` is held; else nothing.

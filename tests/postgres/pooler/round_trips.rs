@@ -108,6 +108,20 @@ async fn page_of_two_destinations_takes_one_round_trip_and_so_does_a_settle() {
 }
 
 #[tokio::test]
+async fn settle_in_one_round_trip_notices_a_restore() {
+    let route = Route::new(true).await;
+    let (stage, mut session) = (&route.stage, route.busy_session().await);
+    let restore = "delete from outbox.progress_0 where cursor > 1";
+    stage.run(restore).await;
+    stage.enqueue(messages("t", 1)).await;
+    assert_eq!(page(&mut *session).await, [4]);
+    let settled = session.settle(&through(4)).await;
+    assert!(matches!(settled, Err(StoreError::Outage(_))), "{settled:?}");
+    let cursor = "select cursor from outbox.progress where destination = 'd'";
+    assert_eq!(stage.number(cursor).await, 1);
+}
+
+#[tokio::test]
 async fn poll_that_reads_ahead_returns_only_flushed_messages() {
     for is_pooled in [false, true] {
         let route = Route::new(is_pooled).await;

@@ -30,6 +30,9 @@ pub trait Tamper: Fixture {
     /// Returns the first column of such a query.
     async fn texts(&self, sql: &str) -> Vec<String>;
 
+    /// Sets every cursor back to 0, as the restore of an early backup does.
+    async fn reset_cursors(&self);
+
     /// Advances the sequence out of the first partition, so that retention can empty it.
     async fn end_partition(&self) {}
 }
@@ -46,6 +49,7 @@ macro_rules! tampering_conformance {
                 deleted_lease_loses_nothing,
                 deleted_blocker_frees_its_key,
                 deleted_marker_is_written_again,
+                restored_cursor_is_not_overwritten,
                 records_of_deleted_messages_are_reported_until_adopted,
                 view_has_the_status_of_each_routed_message,
                 guard_rejects_the_deletion_of_each_unsent_message,
@@ -152,6 +156,26 @@ pub async fn deleted_marker_is_written_again(f: &impl Tamper) {
     let parked = session.parked(&key("t", "k"), PageLimit::default()).await;
     let parked = parked.expect("parked").messages;
     assert_eq!(parked.first().map(|m| m.id), Some(later[0].id));
+}
+
+/// The backup is from before the retry's record, so only its cursor keeps the message.
+pub async fn restored_cursor_is_not_overwritten(f: &impl Tamper) {
+    let mut session = lead_all(f, "d").await;
+    f.enqueue(messages("t", 1)).await.expect("enqueue");
+    let failed = read(&mut *session, 1).await;
+    let retry = vec![row(&failed[0], DeliveryState::Retrying)];
+    settle_rows(&mut *session, &failed, retry).await;
+    f.clear("delivery").await;
+    f.reset_cursors().await;
+    f.enqueue(messages("t", 1)).await.expect("enqueue");
+    let later = Settlement {
+        through: read(&mut *session, 1).await[0].seq,
+        ..Settlement::default()
+    };
+    let error = session.settle(&later).await.expect_err("the session ends");
+    assert!(error.to_string().contains("cursor moved back"), "{error}");
+    let again = read(&mut *lead(&*f.store(), "d", "second").await, 2).await;
+    assert_eq!(again[0].id, failed[0].id);
 }
 
 /// They block their key, although the sequence is intact.

@@ -163,6 +163,11 @@ impl Tamper for SqliteFixture {
         done.map(drop).map_err(|error| error.to_string())
     }
 
+    async fn reset_cursors(&self) {
+        let reset = self.execute("UPDATE outbox_progress SET cursor = 0");
+        reset.await.expect("update");
+    }
+
     async fn texts(&self, sql: &str) -> Vec<String> {
         let query = sqlx::query_scalar(sqlx::AssertSqlSafe(sql.to_owned()));
         query.fetch_all(&self.pool).await.expect(sql)
