@@ -1,6 +1,7 @@
 //! What a DBA can do to the tables on PostgreSQL alone.
 
-use outbox_core::{Admin, DeliveryState, Session, Severity, Start, Store};
+use chrono::Utc;
+use outbox_core::{Admin, DeliveryState, PageLimit, Session, Severity, Start, Store};
 use outbox_tests::conformance::stage::{
     claim, destination, keep_nothing, lead, maintain, messages, nothing_more, read, row,
     settle_rows,
@@ -180,4 +181,21 @@ async fn no_repair_deletes_the_record_of_a_kept_message() {
         stage.number("select count(*) from outbox.delivery").await,
         1
     );
+}
+
+/// A restore of the table sets the time back. The relay stops asking after an empty result.
+#[tokio::test]
+async fn retry_that_is_moved_to_an_earlier_time_is_found() {
+    let stage = Stage::new().await;
+    let mut session = stage.lead_all("d").await;
+    stage.enqueue(messages("t", 1)).await;
+    let all = read(&mut *session, 1).await;
+    let retry = vec![row(&all[0], DeliveryState::Retrying)];
+    settle_rows(&mut *session, &all, retry).await;
+    for _ in 0..2 {
+        let due = session.due(Utc::now(), PageLimit::default()).await;
+        assert_eq!(due.expect("due").messages.len(), 1);
+        let earlier = "update outbox.delivery set next_attempt = next_attempt - interval '1 hour'";
+        stage.run(earlier).await;
+    }
 }

@@ -37,9 +37,14 @@ impl DueFloor {
     /// Returns where the next scan starts.
     pub(crate) fn start(&mut self) -> Position {
         if self.full_scan_at.elapsed() >= FULL_SCAN_INTERVAL {
-            *self = Self::default();
+            self.reset();
         }
         self.position
+    }
+
+    /// Makes the next scan start at the front. Returns whether the last one did not.
+    pub(crate) fn reset(&mut self) -> bool {
+        std::mem::take(self).position != FRONT
     }
 
     /// Records the first row that a scan found.

@@ -29,13 +29,11 @@ const MARKER_SCAN_SEQS: Seq = 250_000;
 /// Most messages of all requests handed out at once.
 const REQUESTED_MAX: usize = outbox_core::limits::REQUEST_MESSAGES_MAX;
 
-/// Messages that are due at `now`, earliest first.
-pub(crate) async fn due(
+/// Returns the records with a next attempt from the session's floor on, and one more than `limit`.
+async fn scan_due(
     session: &mut PostgresSession,
-    now: DateTime<Utc>,
     limit: PageLimit,
-) -> Result<Due, StoreError> {
-    let doing = "read due messages";
+) -> Result<Vec<WaitingRow>, StoreError> {
     let (from_time, from_seq) = session.due_floor.start();
     let rows = session
         .store
@@ -46,11 +44,21 @@ pub(crate) async fn due(
         .bind(from_seq)
         .fetch_all(&mut *session.connection)
         .await
-        .or_store(doing)?;
-    let rows: Vec<WaitingRow> = rows
-        .iter()
-        .map(WaitingRow::read)
-        .collect::<Result<_, _>>()?;
+        .or_store("read due messages")?;
+    rows.iter().map(WaitingRow::read).collect()
+}
+
+/// Messages that are due at `now`, earliest first.
+pub(crate) async fn due(
+    session: &mut PostgresSession,
+    now: DateTime<Utc>,
+    limit: PageLimit,
+) -> Result<Due, StoreError> {
+    let mut rows = scan_due(session, limit).await?;
+    // After an empty result the relay stops asking, so no later scan would start at the front.
+    if rows.is_empty() && session.due_floor.reset() {
+        rows = scan_due(session, limit).await?;
+    }
     if let Some(first) = rows.first() {
         session.due_floor.found((first.next_attempt, first.seq));
     }
