@@ -17,6 +17,9 @@ pub struct HeldKeys {
     markers: BTreeMap<KeyRef, Seq>,
     has_parked: bool,
     checked: Option<Instant>,
+    /// The highest blocker that lay above the cursor when the session opened.
+    read_twice: Option<Seq>,
+    is_miscounted: bool,
 }
 
 impl HeldKeys {
@@ -28,8 +31,17 @@ impl HeldKeys {
             blockers: blockers.into_iter().collect(),
             markers: keys.iter().filter_map(marker).collect(),
             has_parked: keys.iter().any(|k| k.parked > 0 || k.marker.is_some()),
-            checked: None,
+            ..Self::default()
         }
+    }
+
+    /// Notes the `cursor` at which the session opens. If that was set back, pages return blockers
+    /// again, and the relay parks each behind itself. The session then ends once it has passed them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn opened_at(mut self, cursor: Seq) -> Self {
+        self.read_twice = self.blockers.iter().copied().max().filter(|&s| s > cursor);
+        self
     }
 
     /// Records a settlement that was written.
@@ -52,6 +64,7 @@ impl HeldKeys {
             };
         }
         self.has_parked |= !self.markers.is_empty();
+        self.is_miscounted |= self.read_twice.is_some_and(|seq| seq <= settlement.through);
     }
 
     /// Returns the marker of `key`, for a session that finds none in the store.
@@ -80,20 +93,26 @@ impl HeldKeys {
     /// Returns whether the session must pass the number of stored blockers to [`Self::check`].
     pub fn is_due(&self, now: Instant) -> bool {
         let is_old = |checked| now.duration_since(checked) >= CHECK_INTERVAL;
-        self.has_parked && !self.blockers.is_empty() && self.checked.is_none_or(is_old)
+        let waits = self.has_parked && !self.blockers.is_empty();
+        self.is_miscounted || waits && self.checked.is_none_or(is_old)
     }
 
     /// Checks the number of blocking records that the store has.
     ///
     /// # Errors
-    /// [`StoreError::Outage`] if one is missing. The next session finds its key free.
+    /// [`StoreError::Outage`] if one is missing, or was read twice. The next session finds its key
+    /// free.
     pub fn check(&mut self, stored: u64, now: Instant) -> Result<(), StoreError> {
         self.checked = Some(now);
-        if stored >= self.blockers.len() as u64 {
-            return Ok(());
-        }
-        let text = "delivery records that blocked keys were deleted; the relay sends the parked \
-                    messages when it reconnects";
+        let cause = match self.is_miscounted {
+            true => "lay above the cursor",
+            false if stored < self.blockers.len() as u64 => "were deleted",
+            false => return Ok(()),
+        };
+        let text = format!(
+            "delivery records that blocked keys {cause}; the relay sends the parked messages when \
+             it reconnects"
+        );
         Err(StoreError::Outage(text.into()))
     }
 }

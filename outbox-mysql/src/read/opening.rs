@@ -67,7 +67,7 @@ pub(crate) async fn load(
         keys: blocked_keys(records, markers),
         control_version,
     };
-    let held = HeldKeys::new(&opened.keys, seqs);
+    let held = HeldKeys::new(&opened.keys, seqs).opened_at(cursor);
     Ok((opened, held))
 }
 

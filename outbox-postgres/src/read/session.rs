@@ -130,6 +130,7 @@ impl PostgresSession {
         let routes = Arc::new(Routes::read(connection, statements, name).await?);
         let keys = read_keys(store, connection, lease).await?;
         let held = held::load(connection, statements, name, &keys).await?;
+        let held = held.opened_at(state.cursor);
         let origin = Origin {
             incarnation: incarnation.clone(),
             server_started: row.try_get(0).or_store("open the session")?,

@@ -70,7 +70,7 @@ impl SqliteSession {
             store,
             connection,
             file,
-            held,
+            held: held.opened_at(opened.cursor),
             lease: lease.clone(),
             read_to: opened.cursor,
             anchor,

@@ -50,6 +50,7 @@ macro_rules! tampering_conformance {
                 deleted_blocker_frees_its_key,
                 deleted_marker_is_written_again,
                 restored_cursor_is_not_overwritten,
+                restored_cursor_below_a_blocker_frees_its_key,
                 records_of_deleted_messages_are_reported_until_adopted,
                 view_has_the_status_of_each_routed_message,
                 guard_rejects_the_deletion_of_each_unsent_message,
@@ -176,6 +177,21 @@ pub async fn restored_cursor_is_not_overwritten(f: &impl Tamper) {
     assert!(error.to_string().contains("cursor moved back"), "{error}");
     let again = read(&mut *lead(&*f.store(), "d", "second").await, 2).await;
     assert_eq!(again[0].id, failed[0].id);
+}
+
+/// The relay reads the dead message again, and parks it behind its own record.
+pub async fn restored_cursor_below_a_blocker_frees_its_key(f: &impl Tamper) {
+    drop(with_blocked_key(f).await);
+    f.reset_cursors().await;
+    let mut session = lead(&*f.store(), "d", "second").await;
+    let again = read(&mut *session, 2).await;
+    let parked = again.iter().map(|m| row(m, DeliveryState::Parked));
+    settle_rows(&mut *session, &again, parked.collect()).await;
+    let error = session.poll().await.expect_err("the session ends");
+    assert!(error.to_string().contains("above the cursor"), "{error}");
+    let mut session = lead(&*f.store(), "d", "third").await;
+    assert_eq!(session.opened().keys[0].blockers, 0);
+    session.poll().await.expect("this session stays");
 }
 
 /// They block their key, although the sequence is intact.
