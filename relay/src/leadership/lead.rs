@@ -245,10 +245,17 @@ impl Leader {
         driver: &mut Option<Driver>,
     ) -> Result<Ended, StoreError> {
         let context = &self.context;
+        let expected = *context.control.borrow();
         let open = self.relay.store.open(lease);
         let session = context.store_call("open", open).await?;
-        let compared =
-            review::mismatch(&self.relay, &context.name, session.opened().control_version);
+        let version = session.opened().control_version;
+        if version < expected {
+            // The session would end at once as outdated, until a heartbeat has read this version.
+            let text = "it has lost an operator's last changes to the destination, as after a \
+                        failover or a restore; the relay continues without them";
+            return Err(StoreError::Outage(text.into()));
+        }
+        let compared = review::mismatch(&self.relay, &context.name, version);
         if context.store_call("compare", compared).await?.is_some() {
             return Ok(Ended::Stopped);
         }

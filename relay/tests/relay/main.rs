@@ -7,6 +7,7 @@ mod crowds;
 mod damage;
 mod delivery;
 mod failing_keys;
+mod failover;
 mod holding;
 mod http;
 mod isolation;

@@ -1,6 +1,7 @@
 //! What a heartbeat changes: which leads begin, continue and end.
 
 use std::collections::{BTreeSet, HashMap};
+use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
@@ -49,11 +50,9 @@ impl Supervisor<'_> {
             match rows.get(name) {
                 Some(row) if led.still_ours(row, &options.instance) => {
                     led.deadline.extend(sent, options.lease_ttl);
-                    led.control.send_if_modified(|known| {
-                        let newer = row.control_version > *known;
-                        *known = row.control_version.max(*known);
-                        newer
-                    });
+                    // A failover or a restore can set the version back.
+                    let version = row.control_version;
+                    (led.control).send_if_modified(|known| mem::replace(known, version) != version);
                 }
                 _ => {
                     // A lead that was ending has just released its lease.
