@@ -19,7 +19,7 @@ pub fn error_text(error: &str) -> &str {
 #[doc(hidden)]
 pub fn cursor_went_back() -> StoreError {
     let text = "the destination's cursor moved back, as after a restore; the relay continues from \
-                there when it reconnects";
+                there when it reconnects. Hint: run `outbox adopt` after a restore";
     StoreError::Outage(text.into())
 }
 

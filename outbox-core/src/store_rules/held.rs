@@ -105,7 +105,7 @@ impl HeldKeys {
     pub fn check(&mut self, stored: u64, now: Instant) -> Result<(), StoreError> {
         self.checked = Some(now);
         let cause = match self.is_miscounted {
-            true => "lay above the cursor",
+            true => "are above the cursor, as after a restore of the cursor alone",
             false if stored < self.blockers.len() as u64 => "were deleted",
             false => return Ok(()),
         };
