@@ -2,7 +2,8 @@
 //!
 //! - [`lease`]: heartbeats and leases.
 //! - [`session`]: a leader's state for one destination. It polls in [`sequence`], reads in [`page`]
-//!   and writes in [`settle`]. [`recovery`] checks the sequence when it opens.
+//!   and writes in [`settle`]. It starts from [`opening`], after [`recovery`] has checked the
+//!   sequence.
 //! - [`long_poll`]: waits for the next message.
 //! - [`waiting`]: due, parked and requested messages, with [`due_floor`] and [`held`].
 //! - [`unrouted`]: counts the messages that no route covers.
@@ -15,6 +16,7 @@ mod held;
 pub(crate) mod lease;
 pub(crate) mod long_poll;
 mod one_trip;
+mod opening;
 mod page;
 mod recovery;
 mod sequence;
