@@ -74,6 +74,11 @@ class Database(ABC):
     def count(self, table: str) -> int:
         return int(self.sql(f"select count(*) from {table}")[0][0])
 
+    def repeated_letters(self) -> int:
+        """An inbox without the SQL functions dead-letters each of the broker's duplicates."""
+        repeated = "select count(*) - count(distinct message_id) from outbox.inbox_dead"
+        return 0 if self.has_queue else int(self.sql(repeated)[0][0])
+
     def labels(self, table: str) -> set[str]:
         """The messages whose payloads are in one of the outbox's tables."""
         heads = self.sql(f"select substr(payload, 1, 60) from outbox.{table}")

@@ -148,9 +148,11 @@ class Repairs:
             command += ["--store", world.inboxes[SHARED].url]
         if not all(inbox.has_queue for inbox in world.inboxes.values()):
             command += ["--broker", f"log://{deployment.broker}"]
+        repeated = sum(inbox.repeated_letters() for inbox in world.inboxes.values())
+        letters = len(self.stuck.letters) + repeated
         output = world.outbox.run(*command).json
         results = [of["result"] for of in output["stores"]] if "stores" in output else [output]
         reported = sum(len(result["redriven"]) for result in results if result)
-        if reported != len(self.stuck.letters):
-            raise Wrong(f"dead redrive: reports {reported}, not {len(self.stuck.letters)}")
+        if reported != letters:
+            raise Wrong(f"dead redrive: reports {reported}, not {letters}")
         world.note(f"redrive {reported} dead letters")

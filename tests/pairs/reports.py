@@ -85,6 +85,7 @@ def status_errors(world: World, stuck: Stuck) -> Iterator[str]:
         # These figures describe a consumer, which can serve all stores.
         served = world.stores if world.deployment.is_shared else [store]
         letters = sum(count(stuck.letters, name) for name in served)
+        letters += world.inboxes[SHARED if world.deployment.is_shared else store].repeated_letters()
         queued = sum(count(stuck.queued, name) for name in served)
         yield from compare(f"status: store {store}", totals, dead_letters=letters, deferred=queued)
 
