@@ -80,6 +80,8 @@ def status_errors(world: World, stuck: Stuck) -> Iterator[str]:
     yield from backlog(world, stuck.unsent, status)
     # Behind a broker, nothing in the configuration names a shared inbox.
     for store, result in status.items() if not shared_inbox(world) else ():
+        # An inbox that was not read has no failures, which could agree with the ledger.
+        yield from compare(f"status: store {store}", result, inbox_errors=[])
         failures = result["consumer_failures"]
         totals = {name: sum(f[name] for f in failures) for name in ("dead_letters", "deferred")}
         # These figures describe a consumer, which can serve all stores.
