@@ -35,20 +35,14 @@ impl CommitLedger for MySqlStore {
         let newest = Provisional::read(&mut db, Seq::MAX).await?;
         let mut from = runs::first_since(&mut db, since).await?;
         if from > newest.stored {
-            let first = sql!(
-                "select min({SEQ}) from {messages} and m.created_at >= {since}",
-                SEQ,
-                messages = newest.between(from, Seq::MAX),
-                since
-            );
-            let first: Option<Seq> = db.one(first).await?;
-            from = first.unwrap_or(newest.last_seq() + 1);
+            let first = newest.first(&mut db, sql!("m.created_at >= {since}", since));
+            from = first.await?.map_or(newest.last_seq() + 1, |(seq, _)| seq);
         }
         Ok(Extent {
             from,
             to: newest.last_seq(),
             now,
-            retained_since: retained_since(&mut db, newest.stored, now).await?,
+            retained_since: retained_since(&mut db, &newest, now).await?,
         })
     }
 
@@ -159,7 +153,7 @@ impl CommitLedger for MySqlStore {
 /// releases store no cutoff, and then it is the first message that no record or marker keeps.
 async fn retained_since(
     db: &mut Db,
-    last: Seq,
+    newest: &Provisional,
     now: DateTime<Utc>,
 ) -> Result<Option<DateTime<Utc>>, StoreError> {
     let is_retained = sql!(
@@ -170,9 +164,14 @@ async fn retained_since(
              and k.from_seq <= {SEQ}) = 0)",
         SEQ
     );
-    let (seq, since) = runs::first(db, 1, is_retained)
-        .await?
-        .unwrap_or((last, now));
+    let (seq, since) = match runs::first(db, 1, is_retained.clone()).await? {
+        Some(first) => first,
+        // Retention deletes only messages with a stored seq, so the count ends at the last one.
+        None => {
+            let first = newest.first(db, is_retained).await?;
+            (newest.stored, first.map_or(now, |(_, at)| at))
+        }
+    };
     let before = sql!(
         "select count(*) from {messages}",
         messages = runs::between(1, seq)

@@ -3,6 +3,7 @@
 //! They get the seqs that a sequencer would give them now. A transaction that commits before a
 //! relay runs can still move them.
 
+use chrono::{DateTime, Utc};
 use outbox_core::{Seq, StoreError};
 
 use super::gaps::{self, Run};
@@ -51,6 +52,21 @@ impl Provisional {
             from,
             to
         )
+    }
+
+    /// Like [`runs::first`], for these messages alone.
+    pub(crate) async fn first(
+        &self,
+        db: &mut Db,
+        condition: Sql,
+    ) -> Result<Option<(Seq, DateTime<Utc>)>, StoreError> {
+        db.optional(sql!(
+            "select {SEQ}, m.created_at from {messages} and {condition} order by 1 limit 1",
+            SEQ,
+            messages = self.between(0, Seq::MAX),
+            condition
+        ))
+        .await
     }
 
     /// Returns [`runs::between`] for the stored messages, and for these.

@@ -254,9 +254,11 @@ pub async fn resent_old_message_does_not_hide_the_cutoff(f: &impl Tamper) {
     let extent = f.admin().extent(since, since).await.expect("extent");
     assert!(extent.retained_since > Some(all[2].created_at));
 
-    // A young message is retained for its age, although it has a record.
+    // A young message is retained for its age, before a relay reads it and once it has a record.
     f.enqueue(messages("t", 2)).await.expect("enqueue");
+    let unread = f.admin().extent(since, since).await.expect("extent");
     let young = read(&mut *session, 2).await;
+    assert_eq!(unread.retained_since, Some(young[0].created_at));
     let dead = row(&young[0], DeliveryState::Dead);
     settle_rows(&mut *session, &young, vec![dead]).await;
     let extent = f.admin().extent(since, since).await.expect("extent");
