@@ -251,8 +251,8 @@ impl Leader {
         let version = session.opened().control_version;
         if version < expected {
             // The session would end at once as outdated, until a heartbeat has read this version.
-            let text = "it has lost an operator's last changes to the destination, as after a \
-                        failover or a restore; the relay continues without them";
+            let text = "the store has lost an operator's last changes to the destination, as after \
+                        a failover or a restore; the relay continues without them";
             return Err(StoreError::Outage(text.into()));
         }
         let compared = review::mismatch(&self.relay, &context.name, version);
